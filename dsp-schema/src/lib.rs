@@ -14,9 +14,7 @@
 pub mod analysis;
 mod bloom;
 mod check;
-mod compat;
 pub mod compile;
-mod derived;
 pub mod diagnostics;
 pub mod input;
 mod language;
@@ -24,12 +22,6 @@ mod parse;
 pub mod policy;
 pub mod text;
 
-#[doc(hidden)]
-pub use compat::aliases::*;
-pub use compat::diagnostic::Diagnostic;
-pub use compat::document::Document;
-pub use compat::functions::{IncrementalParser, compile, compile_for_boot, parse, warnings};
-pub use compat::model::{self, Dsp, Rule, RuleBody};
 pub use compile::{CompileError, CompileInput};
 pub use diagnostics::{DiagnosticKind, Diagnostics, Position, Source};
 pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, UNSELECTED, XSD};

@@ -37,9 +37,6 @@ pub fn escape_unprintable(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-#[doc(hidden)]
-pub use escape_unprintable as printable;
-
 /// Whether a character is a no-break space, which is common in text copied from a web page or a word processor.
 pub(crate) fn is_no_break_space(c: char) -> bool {
     matches!(c, '\u{a0}' | '\u{2007}' | '\u{202f}')

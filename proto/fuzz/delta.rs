@@ -1,12 +1,12 @@
 //! What must hold for any bytes as a policy's delta: a policy or an error, never a panic, and nothing that is larger than the
-//! bounds. The fuzz target calls it, and `tests/fuzz.rs` does with the committed corpus.
+//! bounds. The fuzz target calls it, and `lib/bundle/tests/fuzz.rs` does with the committed corpus.
 
 use std::sync::LazyLock;
 
 use dsi_api::v1::{PolicyBundle, PolicyDelta};
 use dsi_bundle::delta::apply;
 use dsi_bundle::policy::MAX_IMAGE;
-use dsp_schema::{CompileInput, Document};
+use dsp_schema::{CompileInput, Policy};
 use prost::Message as _;
 
 /// A policy of the examples.
@@ -15,7 +15,7 @@ pub fn policy(version: u64, source: &str) -> PolicyBundle {
         cluster_uuid: [1; 16],
         version,
     };
-    let document = Document::parse("policy.xml", source.as_bytes()).expect("an example parses");
+    let document = Policy::parse("policy.xml", source.as_bytes()).expect("an example parses");
     PolicyBundle {
         version,
         image: document.compile(&input).expect("and compiles"),

@@ -154,16 +154,16 @@ fn outdated_policy(cluster: &Cluster) {
     );
     let good = text.replacen("<rules>", "<rules/>", 1);
     let good = format!("{}</DSP>", &good[..good.find("<rules/>").unwrap() + 8]);
-    let parse = |text: &str| dsp_schema::parse("policy", text.as_bytes()).unwrap();
+    let parse = |text: &str| dsp_schema::Policy::parse("policy", text.as_bytes()).unwrap();
     let description: Description =
         serde_json::from_slice(&fs::read(cluster.file("cluster.json")).unwrap()).unwrap();
     let input = dsp_schema::CompileInput {
         cluster_uuid: description.uuid.into_bytes(),
         version: 1,
     };
-    assert!(dsp_schema::parse("policy", text.as_bytes()).is_err());
+    assert!(dsp_schema::Policy::parse("policy", text.as_bytes()).is_err());
     let text_hash: [u8; 32] = <sha2::Sha256 as sha2::Digest>::digest(&text).into();
-    let mut image = dsp_schema::compile(&parse(&good), &input).unwrap();
+    let mut image = parse(&good).compile(&input).unwrap();
     let hash = parse(&good).source_sha256;
     let at = image.windows(32).position(|bytes| bytes == hash).unwrap();
     image[at..at + 32].copy_from_slice(&text_hash);

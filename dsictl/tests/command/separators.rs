@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use dsp_schema::model::FilePath;
+use dsp_schema::policy::FilePath;
 
 use crate::common::{Run, dsictl, world::World};
 

@@ -315,7 +315,10 @@ fn compiled(profile: &Path, text: &[u8], version: u64) -> Vec<u8> {
         cluster_uuid: Profile::load(profile).unwrap().cluster.uuid.into_bytes(),
         version,
     };
-    dsp_schema::compile(&dsp_schema::parse("policy", text).unwrap(), &input).unwrap()
+    dsp_schema::Policy::parse("policy", text)
+        .unwrap()
+        .compile(&input)
+        .unwrap()
 }
 
 const SHUT: &[u8] = b"<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><rules/></DSP>";
@@ -454,7 +457,9 @@ fn policy_of_a_revoked_signer(cluster: &Cluster) {
         applied_unix_ms: 1_700_000_000_000,
         rules: 0,
         image_bytes: image.len() as u64,
-        source_sha256: dsp_schema::parse("policy", SHUT).unwrap().source_sha256,
+        source_sha256: dsp_schema::Policy::parse("policy", SHUT)
+            .unwrap()
+            .source_sha256,
         // A malicious server claims that the current signers have signed the revoked signer's policy.
         signers_version: 1,
         standing: Standing::Plain,

@@ -7,14 +7,10 @@
 
 extern crate alloc;
 
-mod compat;
 pub mod container;
 mod engine;
 mod heap;
 pub mod table;
 
-#[doc(hidden)]
-pub use compat::ports;
-pub use compat::{condition, files, instance, outside, policy, unix, workload};
 pub use engine::*;
 pub use heap::Heap;

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dsp_schema::input::files::{includes, pack, File};
-use dsp_schema::{CompileInput, Document};
+use dsp_schema::{CompileInput, Policy};
 
 /// Changed inputs that each target is shown.
 const CHANGED: usize = 20_000;
@@ -91,7 +91,7 @@ fn images() -> Vec<Vec<u8>> {
             } else {
                 fs::read(&path).unwrap()
             };
-            let Ok(policy) = Document::parse(&path.to_string_lossy(), &source) else {
+            let Ok(policy) = Policy::parse(&path.to_string_lossy(), &source) else {
                 panic!("{} does not parse", path.display());
             };
             let input = CompileInput {

@@ -11,7 +11,7 @@ use dsi_bundle::delta::{Parts, apply, make};
 use dsi_engine::image::{Image, NetworkEntry};
 use dsi_engine::outside::Address;
 use dsi_engine::{NetworkPermission, Peer, Remote, ScId, SnId};
-use dsp_schema::{CompileInput, IncrementalPolicy, Policy, RuleBody, parse};
+use dsp_schema::{CompileInput, IncrementalPolicy, Policy, policy::Body};
 use prost::Message as _;
 
 use crate::failure::Failure;
@@ -97,7 +97,7 @@ pub fn stages(
     };
     let mut model = match document {
         Some(_) => None,
-        None => Some(Policy::from(&Pairs(rules).model(parse("one.xml", &bytes)?))),
+        None => Some(Pairs(rules).model(Policy::parse("one.xml", &bytes)?)),
     };
     print_stage(Stage::Read, 0.0)?;
     if until >= Stage::Parse && document.is_some() {
@@ -158,23 +158,20 @@ pub fn delta(rules: u32) -> Result<(), Failure> {
     let pairs = Pairs(rules);
     let mut one = Vec::new();
     Pairs(1).dsp(&mut one)?;
-    let mut model = pairs.model(parse("one.xml", &one)?);
+    let mut model = pairs.model(Policy::parse("one.xml", &one)?);
     let mut source = Vec::new();
     pairs.dsp(&mut source)?;
     if source.len() > dsp_schema::MAX_SOURCE_LEN {
         source.clear();
     }
-    let image = compiled(&Policy::from(&model))?;
+    let image = compiled(&model)?;
     let every = (rules / CHANGES).max(1) as usize;
     for rule in model.rules.iter_mut().step_by(every) {
-        if let RuleBody::NetworkPermission { permissions, .. } = &mut rule.body {
-            permissions.grant = NetworkPermission::Send.bit();
+        if let Body::Permission(permission) = &mut rule.body {
+            permission.permissions.grant = NetworkPermission::Send.bit();
         }
     }
-    let next = (
-        compiled(&Policy::from(&model))?,
-        pairs.with_changes(&source, every),
-    );
+    let next = (compiled(&model)?, pairs.with_changes(&source, every));
     let parts = |version, image, source| Parts {
         version,
         image,

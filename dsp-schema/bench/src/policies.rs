@@ -5,8 +5,8 @@
 use std::io::{self, Write};
 
 use dsi_engine::{NetworkPermission, ScId};
-use dsp_schema::model::{Ends, Permissions};
-use dsp_schema::{Dsp, NAMESPACE, Nodes, RuleBody, Zones};
+use dsp_schema::policy::{Body, Class, Ends, Permission, Permissions};
+use dsp_schema::{NAMESPACE, Policy, Zones};
 
 /// The first zone's ScID.
 const FIRST: u32 = 1000;
@@ -114,7 +114,7 @@ impl Pairs {
 
     /// Builds the document's model without the parser, for more pairs than fit in a document. `one` is the model of the
     /// document with one pair.
-    pub fn model(self, mut one: Dsp) -> Dsp {
+    pub fn model(self, mut one: Policy) -> Policy {
         let Some(rule) = one.rules.first().cloned() else {
             return one;
         };
@@ -123,19 +123,14 @@ impl Pairs {
             .map(|(id, (source, target))| {
                 let mut rule = rule.clone();
                 rule.id = id;
-                rule.body = RuleBody::NetworkPermission {
-                    ends: Ends {
-                        source: Zones::one(ScId(FIRST + source)),
-                        source_nodes: Nodes::any(),
-                        target: Zones::one(ScId(FIRST + target)),
-                        target_nodes: Nodes::any(),
-                    },
-                    place: None,
-                    permissions: Permissions {
-                        grant: NetworkPermission::Send.bit() | NetworkPermission::Connect.bit(),
-                        deny: 0,
-                    },
+                let source = Zones::one(ScId(FIRST + source));
+                let target = Zones::one(ScId(FIRST + target));
+                let permissions = Permissions {
+                    grant: NetworkPermission::Send.bit() | NetworkPermission::Connect.bit(),
+                    deny: 0,
                 };
+                let ends = Ends::between(&source, &target);
+                rule.body = Body::Permission(Permission::new(Class::Network, ends, permissions));
                 rule
             })
             .collect();
@@ -207,20 +202,20 @@ mod tests {
     use dsi_engine::image::Image;
     use dsi_engine::outside::Address;
     use dsi_engine::{Peer, Remote};
-    use dsp_schema::{CompileInput, compile, parse};
+    use dsp_schema::CompileInput;
 
-    fn parsed(pairs: Pairs) -> Dsp {
+    fn parsed(pairs: Pairs) -> Policy {
         let mut text = Vec::new();
         pairs.dsp(&mut text).unwrap();
-        parse("pairs.xml", &text).unwrap()
+        Policy::parse("pairs.xml", &text).unwrap()
     }
 
-    fn image(dsp: &Dsp) -> Vec<u8> {
+    fn image(dsp: &Policy) -> Vec<u8> {
         let input = CompileInput {
             cluster_uuid: [1; 16],
             version: 1,
         };
-        compile(dsp, &input).unwrap()
+        dsp.compile(&input).unwrap()
     }
 
     #[test]
@@ -241,7 +236,7 @@ mod tests {
         let changed = String::from_utf8(Pairs(100).with_changes(&text, 10)).unwrap();
         assert_eq!(changed.matches("<grant>send</grant>").count(), 10);
         assert_eq!(
-            parse("changed.xml", changed.as_bytes())
+            Policy::parse("changed.xml", changed.as_bytes())
                 .unwrap()
                 .rules
                 .len(),

@@ -30,8 +30,6 @@ pub enum ChangeKind {
     Permission {
         /// The source, operation and target.
         access: AccessRequest,
-        /// The same, under its name in the first two releases.
-        matter: AccessRequest,
         /// The nodes, addresses, ports, phases and times at which the decision changes.
         space: Space,
         /// The outcome under the old policy.
@@ -76,8 +74,6 @@ pub enum ChangeKind {
     Unix {
         /// The source, the operation, and the zone that owns the sockets.
         access: AccessRequest,
-        /// The same, under its name in the first two releases.
-        matter: AccessRequest,
         /// The socket paths, as rules spell them.
         paths: Vec<String>,
         /// The nodes, addresses, ports, phases and times at which the decision changes.
@@ -182,9 +178,8 @@ impl ChangeKind {
     pub fn between(&self, source: ScId, target: ScId) -> Self {
         let mut what = self.clone();
         match &mut what {
-            Self::Permission { access, matter, .. } | Self::Unix { access, matter, .. } => {
+            Self::Permission { access, .. } | Self::Unix { access, .. } => {
                 (access.source, access.target) = (source, target);
-                *matter = *access;
             }
             Self::Transition {
                 parent,

@@ -34,15 +34,15 @@ pub enum PolicyChange {
     File(FileChange),
 }
 
-/// Adds one kind of differences between two policies.
-pub(crate) type Compare = fn(&Compiled, &Compiled, &mut PolicyDifference);
-
 /// All that differs between two policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PolicyDifference {
-    pub(crate) changes: Vec<PolicyChange>,
-    pub(crate) incomplete: bool,
+    /// The differences, in the order of their kinds.
+    pub changes: Vec<PolicyChange>,
+    /// Whether the comparison has stopped early, so that more may differ than is listed. Rules that cross each other make
+    /// a number of cases that is quadratic in the size of the documents.
+    pub incomplete: bool,
 }
 
 impl PolicyDifference {
@@ -57,11 +57,7 @@ impl PolicyDifference {
             decisions::compare_associations,
             files::compare,
         ];
-        Self::of(&kinds, before, after)
-    }
 
-    /// The same, for only some kinds of differences.
-    pub(crate) fn of(kinds: &[Compare], before: &Compiled, after: &Compiled) -> Self {
         let mut found = Self::default();
         for compare in kinds {
             compare(before, after, &mut found);

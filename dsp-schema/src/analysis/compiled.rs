@@ -3,7 +3,6 @@
 
 use super::claims::Claims;
 use crate::compile::{CompileError, CompileInput};
-use crate::derived::Derived;
 use crate::policy::{self, Defaults, Names, ProcessFilter};
 use dsi_engine::image::ImageError;
 use dsi_engine::image::WorkloadEntry;
@@ -33,7 +32,6 @@ pub enum AnalysisError {
 #[derive(Debug)]
 pub struct Compiled {
     pub(super) model: policy::Policy,
-    pub(crate) derived: Derived,
     pub(super) names: Names,
     pub(super) image: Vec<u8>,
     pub(super) meta: PolicyMeta,
@@ -80,7 +78,6 @@ impl Compiled {
             names: model.names(),
             short_form: model.uses_short_form(),
             model,
-            derived: Derived::default(),
             image: Vec::new(),
             meta: image.meta(),
             host_claims: Claims::of_hosts(image, &zones),

@@ -152,7 +152,6 @@ fn permission_change(
 ) -> Change {
     let what = ChangeKind::Permission {
         access,
-        matter: access,
         space,
         before,
         after,
@@ -336,7 +335,6 @@ impl<'p> Comparison<'p> {
             for (([before, after], space, rules), paths) in alike {
                 let what = ChangeKind::Unix {
                     access,
-                    matter: access,
                     paths,
                     space,
                     before,

@@ -13,20 +13,6 @@ use crate::policy::{Body, Class, Permission};
 use crate::text::is_unprintable;
 use dsi_engine::{NetworkPermission, Reason, ScId};
 
-/// Describes a rule by its element, name, location and comment.
-pub(crate) fn rule_called(
-    kind: &str,
-    name: Option<&str>,
-    (file, line): (&str, usize),
-    comment: Option<&str>,
-) -> String {
-    let id = name.map_or_else(String::new, |id| format!(" \"{id}\""));
-    let comment = comment.map_or_else(String::new, |text| format!(": {text}"));
-    let text = format!("{kind}{id} ({file}:{line}){comment}");
-    // The policy's author wrote the comment, which could forge a line or control the terminal.
-    text.replace(is_unprintable, "?")
-}
-
 impl Compiled {
     /// A rule in words. `file` is what the main document is called.
     pub fn rule_in_words(&self, id: u32, file: &str) -> String {
@@ -41,8 +27,13 @@ impl Compiled {
             .model
             .part(rule)
             .map(|part| files::beside(file, &part.name));
-        let place = (part.as_deref().unwrap_or(file), rule.line);
-        rule_called(rule.body.kind(), name, place, rule.comment.as_deref())
+        let file = part.as_deref().unwrap_or(file);
+        let id = name.map_or_else(String::new, |id| format!(" \"{id}\""));
+        let comment = rule.comment.as_ref();
+        let comment = comment.map_or_else(String::new, |text| format!(": {text}"));
+        let text = format!("{}{id} ({file}:{}){comment}", rule.body.kind(), rule.line);
+        // The policy's author wrote the comment, which could forge a line or control the terminal.
+        text.replace(is_unprintable, "?")
     }
 
     /// Whether the answer depends on the process's unit, cgroup or user.

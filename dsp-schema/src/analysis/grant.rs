@@ -170,11 +170,6 @@ impl Question {
         self
     }
 
-    #[doc(hidden)]
-    pub fn as_a_rule_says_it(self) -> Self {
-        self.widened_to_rule()
-    }
-
     /// Whether a datagram is granted by the permission to receive. The sender is then the rule's target.
     pub(super) fn is_turned(&self) -> bool {
         match self {

@@ -6,8 +6,6 @@ use std::collections::BTreeSet;
 use dsi_engine::image::{NodeLimit, ProcessEntry, SystemEntry, UnixEntry};
 use dsi_engine::{Image, Moment, Phase, Policy, Reason, ScId, SnId};
 
-pub use crate::compat::functions::named;
-
 /// The most zones that have an identity. Every manager gets the roots of all of them.
 pub const MAX_ZONES: usize = 1024;
 

@@ -14,12 +14,12 @@ mod claims;
 mod comparison;
 mod compiled;
 mod containers;
-pub(crate) mod decisions;
+mod decisions;
 mod describe;
 mod explain;
-pub(crate) mod files;
+mod files;
 mod grant;
-pub(crate) mod hosts;
+mod hosts;
 pub mod identities;
 mod insert;
 mod lockout;
@@ -31,29 +31,21 @@ mod paths;
 mod processes;
 mod programs;
 mod proposal;
-pub(crate) mod protocols;
+mod protocols;
 mod query;
 mod question;
 mod set;
 mod sets;
 mod space;
-pub(crate) mod syntax;
+mod syntax;
 mod workloads;
 
-pub use crate::compat::differences::{
-    Difference, FileDifference, HostDifference, ProtocolDifference, difference, file_difference,
-    host_difference, protocol_difference,
-};
-pub use crate::compat::questions::{
-    Expectation, Expectations, FileExpectation, ProtocolExpectation,
-};
 pub use answer::{Answer, Case, Finding, Step, Verdict};
 pub use change::{Change, ChangeKind, Setting};
 pub use comparison::{PolicyChange, PolicyDifference};
 pub use compiled::{AnalysisError, Compiled};
 pub use containers::container_changes;
 pub use describe::{Describer, SetSummary, Span};
-pub(crate) use explain::rule_called;
 pub use files::{
     FileAnalysis, FileAnswer, FileCase, FileCause, FileChange, FileFinding, FileQuestion,
     FileSubject, ModeChange,

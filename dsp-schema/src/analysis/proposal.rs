@@ -131,7 +131,8 @@ impl Compiled {
 
     /// Counts the changes in `after` that none of the questions covers, or that do not allow an access.
     pub fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
-        let difference = PolicyDifference::of(&[decisions::compare], self, after);
+        let mut difference = PolicyDifference::default();
+        decisions::compare(self, after, &mut difference);
         let permissions = requested(about);
         let is_granted = |access: &AccessRequest, space: &Space, path: &str| {
             // A grant of a general operation, such as `sys_admin`, also allows the operations that it decides, such as

@@ -24,9 +24,12 @@ pub enum Topic {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Query {
-    pub(crate) topic: Topic,
-    pub(crate) when: When,
-    pub(crate) within: Within,
+    /// What is asked.
+    pub topic: Topic,
+    /// The phase, time and process that the question is limited to.
+    pub when: When,
+    /// The sets, host and node that the question is limited to.
+    pub within: Within,
 }
 
 impl Query {
@@ -50,10 +53,14 @@ impl Query {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExpectedAnswer {
-    pub(crate) line: usize,
-    pub(crate) text: String,
-    pub(crate) allowed: bool,
-    pub(crate) query: Query,
+    /// The line number.
+    pub line: usize,
+    /// The line as it was written, without comments.
+    pub text: String,
+    /// Whether the access is expected to be allowed.
+    pub allowed: bool,
+    /// The question.
+    pub query: Query,
 }
 
 impl ExpectedAnswer {

@@ -20,4 +20,3 @@ pub(crate) use consent::Sides;
 pub(crate) use containers::{MAX_SELECTORS, exclude_each_other};
 pub(crate) use policy::{errors, expanded};
 pub(crate) use size::Size;
-pub(crate) use warnings::rule_warnings;

@@ -28,22 +28,20 @@ impl Policy {
     /// The warnings about the policy, which was parsed from `bytes` under `name`; `None` if there are none. `now` is in
     /// seconds since 1970.
     pub fn warnings(&self, name: &str, bytes: &[u8], now: u64) -> Option<Diagnostics> {
-        let mut found = Collector::default();
-        super::files::warnings(self, &mut found);
-        rule_warnings(name, bytes, self, now, found)
+        all_warnings(name, bytes, self, now, Collector::default())
     }
 
     /// The same, and suggestions for rules that do what they say, but have a more precise form.
     pub fn review(&self, name: &str, bytes: &[u8], now: u64) -> Option<Diagnostics> {
         let mut found = Collector::default();
-        super::files::warnings(self, &mut found);
+
         super::protocols::suggestions(self, &mut found);
-        rule_warnings(name, bytes, self, now, found)
+        all_warnings(name, bytes, self, now, found)
     }
 }
 
-/// Adds all warnings except those about paths and file modes to those that were `found` already.
-pub(crate) fn rule_warnings(
+/// Adds all warnings to those that were `found` already.
+fn all_warnings(
     name: &str,
     bytes: &[u8],
     policy: &Policy,
@@ -51,6 +49,7 @@ pub(crate) fn rule_warnings(
     mut found: Collector,
 ) -> Option<Diagnostics> {
     let sides = Sides::of(policy);
+    super::files::warnings(policy, &mut found);
     ended(policy, now, &mut found);
     unused(policy, &mut found);
     unused_sets(&policy.sets, &mut found);

@@ -7,7 +7,6 @@ pub mod image;
 mod protocols;
 mod tables;
 
-pub use crate::compat::functions::{compile, compile_for_boot};
 pub use tables::CompileInput;
 
 use crate::check::Sides;

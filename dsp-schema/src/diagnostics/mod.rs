@@ -14,13 +14,10 @@ mod source;
 mod suggest;
 mod terminal;
 
-pub use crate::compat::diagnostic::Diagnostic;
 pub use container::ContainerError;
 pub(crate) use kind::NAMESPACES;
 pub use kind::{DiagnosticKind, Id};
 pub(crate) use report::Collector;
-#[doc(hidden)]
-pub use report::MAX_ERRORS as MAX_FAULTS;
 pub use report::{Diagnostics, MAX_ERRORS, Related, Report};
 pub use source::{Position, Source};
 pub(crate) use suggest::{bad_word, nearest, shown};

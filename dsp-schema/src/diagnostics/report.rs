@@ -3,7 +3,6 @@
 
 use super::kind::DiagnosticKind;
 use super::source::Source;
-use crate::derived::Derived;
 use crate::text::escape_unprintable;
 use std::fmt;
 use std::ops::Range;
@@ -120,7 +119,6 @@ pub struct Diagnostics {
     faults: Vec<Report>,
     omitted: usize,
     warnings: bool,
-    pub(crate) derived: Derived,
 }
 
 impl Diagnostics {
@@ -132,7 +130,6 @@ impl Diagnostics {
             faults: found.faults,
             omitted: found.omitted,
             warnings: false,
-            derived: Derived::default(),
         }
     }
 

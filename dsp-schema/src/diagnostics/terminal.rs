@@ -114,7 +114,7 @@ mod tests {
             "\n<DSP xmlns=\"{}\" mode=\"on\">{lead}<b/></DSP>",
             crate::NAMESPACE
         );
-        let faults = crate::parse("one-line.xml", text.as_bytes()).unwrap_err();
+        let faults = crate::Policy::parse("one-line.xml", text.as_bytes()).unwrap_err();
         let shown = render(&faults, false);
         // Only 100 errors are kept. The last is at the 99th <a> element, because one error is about the `mode`
         // attribute.

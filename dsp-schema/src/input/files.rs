@@ -125,7 +125,7 @@ pub fn is_href(text: &str) -> bool {
 }
 
 /// The names of the files that a main document includes, so that the caller can read them. The list is empty if the
-/// document is invalid, which [`parse`](crate::parse()) reports.
+/// document is invalid, which [`Policy::parse`](crate::Policy::parse) reports.
 pub fn includes(bytes: &[u8]) -> Vec<String> {
     let Ok(text) = encoding::decode("", bytes) else {
         return Vec::new();

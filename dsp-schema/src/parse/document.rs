@@ -2,7 +2,7 @@
 //! The stages of a full parse: unpack the files, decode them, parse the XML, read the elements, and check the rules
 //! against each other.
 
-use super::reader::{CURRENT, Declared, Edition, Reader};
+use super::reader::{Declared, Reader};
 use super::root::Outline;
 use crate::check::{self, Size};
 use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Position, Report, Source};
@@ -29,16 +29,7 @@ impl Policy {
 
     /// As [`Self::parse`], with the defaults of another policy.
     pub fn parse_with(name: &str, bytes: &[u8], defaults: Defaults) -> Result<Self, Diagnostics> {
-        Self::parse_edition(name, bytes, CURRENT, defaults)
-    }
-
-    pub(crate) fn parse_edition(
-        name: &str,
-        bytes: &[u8],
-        edition: Edition,
-        defaults: Defaults,
-    ) -> Result<Self, Diagnostics> {
-        let (mut policy, ..) = checked(name, bytes, edition, defaults)?;
+        let (mut policy, ..) = checked(name, bytes, defaults)?;
         policy.source_sha256 = Sha256::digest(bytes).into();
         Ok(policy)
     }
@@ -48,7 +39,7 @@ impl Policy {
 pub(super) fn checked(
     name: &str,
     bytes: &[u8],
-    edition: Edition,
+
     defaults: Defaults,
 ) -> Result<(Policy, Setting, Size), Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
@@ -62,7 +53,7 @@ pub(super) fn checked(
     let Ok(files) = files::unpack(name, bytes) else {
         return Err(refuse(name, "", DiagnosticKind::BadFiles, 0..0));
     };
-    let mut draft = draft(name, &files, edition, defaults)?;
+    let mut draft = draft(name, &files, defaults)?;
     if let Some(policy) = draft.policy {
         let size = check::errors(&policy, &mut draft.faults);
         if draft.faults.is_empty() {
@@ -92,12 +83,7 @@ pub(super) struct Setting {
 }
 
 /// Parses the files. `Err` if one of them is not XML.
-pub(super) fn draft(
-    name: &str,
-    files: &[File],
-    edition: Edition,
-    defaults: Defaults,
-) -> Result<Draft, Diagnostics> {
+pub(super) fn draft(name: &str, files: &[File], defaults: Defaults) -> Result<Draft, Diagnostics> {
     let mut texts = Vec::new();
     for (label, file) in files::labels(name, files).zip(files) {
         let text = encoding::decode(&label, &file.bytes)?;
@@ -127,7 +113,7 @@ pub(super) fn draft(
     if !faults.is_empty() {
         return Err(Diagnostics::new(source, faults));
     }
-    let mut reader = Reader::new(&source, edition, defaults);
+    let mut reader = Reader::new(&source, defaults);
     let (policy, outline) = reader.policy(&documents, files).unzip();
     let setting = Setting {
         declared: reader.declared,

@@ -17,14 +17,6 @@ pub(crate) struct Value {
     pub(crate) span: Range<usize>,
 }
 
-/// The names that an error offers instead of an unknown one: those up to the first that the parser's edition lacks.
-fn offered(
-    known: &'static [&'static str],
-    accepts: impl Fn(&&str) -> bool,
-) -> &'static [&'static str] {
-    &known[..known.iter().take_while(|name| accepts(name)).count()]
-}
-
 impl Reader<'_> {
     /// The text of an element that holds nothing else.
     pub(super) fn value(&mut self, node: Node<'_, '_>) -> Option<Value> {
@@ -108,17 +100,14 @@ impl Reader<'_> {
 
     /// Reports unknown attributes. The schema's location may be given on any element.
     pub(super) fn attributes(&mut self, node: Node<'_, '_>, known: &'static [&'static str]) {
-        let edition = self.edition;
-        let accepts = |name: &&str| edition(node.tag_name().name(), Some(name));
         for attribute in node.attributes() {
             let name = attribute.name();
             let fine = match attribute.namespace() {
-                None => known.contains(&name) && accepts(&name),
+                None => known.contains(&name),
                 Some(XSI) => ["schemaLocation", "noNamespaceSchemaLocation"].contains(&name),
                 Some(_) => false,
             };
             if !fine {
-                let known = offered(known, accepts);
                 let kind = DiagnosticKind::UnknownAttribute {
                     found: shown(name),
                     element: node.tag_name().name().to_owned(),
@@ -141,8 +130,7 @@ impl Reader<'_> {
         for child in parent.children() {
             if child.is_element() {
                 let name = child.tag_name().name();
-                if !known.contains(&name) || !(self.edition)(name, None) {
-                    let known = offered(known, |name| (self.edition)(name, None));
+                if !known.contains(&name) {
                     let nearest = nearest(name, known.iter().copied());
                     self.meant.extend(nearest);
                     let kind = DiagnosticKind::UnknownElement {

@@ -19,7 +19,7 @@ mod cuts;
 mod splice;
 
 use super::document::{Draft, Setting, checked, draft};
-use super::reader::{CURRENT, Edition};
+
 use crate::check::{self, Size};
 use crate::diagnostics::{Collector, Diagnostics};
 use crate::input::files::{self, File};
@@ -35,7 +35,7 @@ use splice::{place, place_declarations, splice, take_uses};
 #[non_exhaustive]
 pub struct IncrementalPolicy {
     policy: Policy,
-    edition: Edition,
+
     setting: Setting,
     size: Size,
     /// The counts toward the XML limits, for each file.
@@ -48,16 +48,7 @@ pub struct IncrementalPolicy {
 impl IncrementalPolicy {
     /// Reads and checks a document, as [`Policy::parse_with`] does. Its later versions get the same defaults.
     pub fn parse(name: &str, bytes: &[u8], defaults: Defaults) -> Result<Self, Diagnostics> {
-        Self::parse_edition(name, bytes, CURRENT, defaults)
-    }
-
-    pub(crate) fn parse_edition(
-        name: &str,
-        bytes: &[u8],
-        edition: Edition,
-        defaults: Defaults,
-    ) -> Result<Self, Diagnostics> {
-        let mut parsed = Self::whole(name, bytes, edition, defaults)?;
+        let mut parsed = Self::whole(name, bytes, defaults)?;
         parsed.policy.source_sha256 = Sha256::digest(bytes).into();
         Ok(parsed)
     }
@@ -80,11 +71,10 @@ impl IncrementalPolicy {
         edits: &[[u32; 3]],
         sha256: [u8; 32],
     ) -> Result<Self, Diagnostics> {
-        let edition = self.edition;
         let defaults = self.policy.defaults;
         let mut parsed = match self.partly(name, former, bytes, edits) {
             Some(parsed) => parsed,
-            None => Self::whole(name, bytes, edition, defaults)?,
+            None => Self::whole(name, bytes, defaults)?,
         };
         parsed.policy.source_sha256 = sha256;
         Ok(parsed)
@@ -95,18 +85,13 @@ impl IncrementalPolicy {
         self.partial
     }
 
-    fn whole(
-        name: &str,
-        bytes: &[u8],
-        edition: Edition,
-        defaults: Defaults,
-    ) -> Result<Self, Diagnostics> {
-        let (policy, setting, size) = checked(name, bytes, edition, defaults)?;
+    fn whole(name: &str, bytes: &[u8], defaults: Defaults) -> Result<Self, Diagnostics> {
+        let (policy, setting, size) = checked(name, bytes, defaults)?;
         // Locating the packed files cannot fail, because the document has just been unpacked.
         let files = files::places(name, bytes).unwrap_or_default().into_iter();
         Ok(Self {
             policy,
-            edition,
+
             setting,
             size,
             tallies: files.map(|(_, place)| Tally::of(&bytes[place])).collect(),
@@ -132,13 +117,13 @@ impl IncrementalPolicy {
         let mut rules = self.policy.rules;
         rules.truncate(first_file_rule);
         let mut cuts = cuts(&rules, &self.setting.outline.borders, &old, &new, edits)?;
-        let mut rest = Rest::read(name, &new, &cuts, self.edition, self.policy.defaults)?;
+        let mut rest = Rest::read(name, &new, &cuts, self.policy.defaults)?;
         if rest.anchors.contains(&None) {
             // No rule starts where some cuts were, as when their rules are now commented out. Parses again with the
             // text of those cuts included.
             let mut anchors = rest.anchors.iter();
             cuts.retain(|_| anchors.next().is_some_and(Option::is_some));
-            rest = Rest::read(name, &new, &cuts, self.edition, self.policy.defaults)?;
+            rest = Rest::read(name, &new, &cuts, self.policy.defaults)?;
         }
         let Rest {
             mut policy,
@@ -183,7 +168,7 @@ impl IncrementalPolicy {
         }
         faults.is_empty().then_some(Self {
             policy,
-            edition: self.edition,
+
             setting,
             size: self.size,
             tallies,
@@ -204,13 +189,7 @@ struct Rest {
 
 impl Rest {
     /// Parses the document without its cuts. `None` if that has an error, or if nothing was cut.
-    fn read(
-        name: &str,
-        new: &Packed<'_>,
-        cuts: &[Cut],
-        edition: Edition,
-        defaults: Defaults,
-    ) -> Option<Self> {
+    fn read(name: &str, new: &Packed<'_>, cuts: &[Cut], defaults: Defaults) -> Option<Self> {
         if cuts.is_empty() {
             return None;
         }
@@ -228,7 +207,7 @@ impl Rest {
             setting,
             faults,
             ..
-        } = draft(name, &files, edition, defaults).ok()?;
+        } = draft(name, &files, defaults).ok()?;
         let policy = policy.filter(|_| faults.is_empty())?;
         let rules = &policy.rules[..policy.first_file_rule()];
         let anchors = seams(cuts).zip(cuts).map(|(seam, cut)| {

@@ -29,5 +29,5 @@ mod values;
 pub(crate) use elements::Value;
 pub(crate) use hosts::MAX_RESOLVERS;
 pub use incremental::IncrementalPolicy;
-pub(crate) use reader::{Edition, Reader};
+pub(crate) use reader::Reader;
 pub(crate) use values::Zone;

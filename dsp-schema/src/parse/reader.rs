@@ -10,11 +10,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::OnceLock;
 
-/// Whether a parser accepts an element, or an attribute of that element. It can only narrow the language.
-pub(crate) type Edition = fn(&str, Option<&str>) -> bool;
-/// The whole language.
-pub(super) const CURRENT: Edition = |_, _| true;
-
 /// What a declared name stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum NameKind {
@@ -153,7 +148,7 @@ pub(crate) struct Reader<'s> {
     pub(super) numbers: HashMap<String, Range<usize>>,
     /// Known elements that unknown ones were probably meant to be; they are not also reported as missing.
     pub(super) meant: Vec<&'static str>,
-    pub(super) edition: Edition,
+
     pub(super) defaults: Defaults,
     /// The attribute `files` of `<DSP>`, and the location of that element's name.
     pub(super) general_file_mode: (FileMode, Range<usize>),
@@ -162,7 +157,7 @@ pub(crate) struct Reader<'s> {
 }
 
 impl<'s> Reader<'s> {
-    pub(super) fn new(source: &'s Source, edition: Edition, defaults: Defaults) -> Self {
+    pub(super) fn new(source: &'s Source, defaults: Defaults) -> Self {
         Self {
             source,
             base: 0,
@@ -172,7 +167,7 @@ impl<'s> Reader<'s> {
             names: HashMap::new(),
             numbers: HashMap::new(),
             meant: Vec::new(),
-            edition,
+
             defaults,
             general_file_mode: Default::default(),
             file_modes: BTreeMap::new(),
@@ -183,7 +178,7 @@ impl<'s> Reader<'s> {
     pub(crate) fn with_names_of(source: &'s Source, policy: &Policy) -> Self {
         Self {
             declared: Declared::by(policy),
-            ..Self::new(source, CURRENT, policy.defaults)
+            ..Self::new(source, policy.defaults)
         }
     }
 

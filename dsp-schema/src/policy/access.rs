@@ -11,20 +11,25 @@ use std::net::IpAddr;
 
 /// An `<allow>` or a `<deny>`. Its lists are sorted and free of repetitions, so equal rules compare equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Access {
-    pub(crate) allow: bool,
-    pub(crate) from: Peers,
-    pub(crate) to: Peers,
-    pub(crate) from_nodes: Nodes,
-    pub(crate) to_nodes: Nodes,
+    /// Whether the rule is an `<allow>`; otherwise it is a `<deny>`.
+    pub allow: bool,
+    /// The clients.
+    pub from: Peers,
+    /// The servers.
+    pub to: Peers,
+    /// The nodes of the clients.
+    pub from_nodes: Nodes,
+    /// The nodes of the servers.
+    pub to_nodes: Nodes,
     /// The host names and wildcards, in ASCII and in lower case. With names, `to` has no zones, and may have networks
     /// beside all of `outside`.
-    pub(crate) names: Vec<String>,
-    pub(crate) traffic: Traffic,
+    pub names: Vec<String>,
+    /// The protocols, ports and sockets.
+    pub traffic: Traffic,
     /// Whether the rule is a `<deny>` without traffic attributes that also covers AF_UNIX sockets, processes and other
     /// IP protocols between its zones. Under the former defaults, none does.
-    pub(crate) closes_all: bool,
+    pub closes_all: bool,
 }
 
 impl Access {
@@ -80,15 +85,19 @@ impl Peers {
 
 /// The services that an [`Access`] covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Traffic {
-    pub(crate) tcp: Vec<PortRange>,
-    pub(crate) udp: Vec<PortRange>,
-    pub(crate) sctp: Vec<PortRange>,
+    /// Ranges of the server's TCP ports, neither overlapping nor adjacent.
+    pub tcp: Vec<PortRange>,
+    /// The same for UDP.
+    pub udp: Vec<PortRange>,
+    /// The same for SCTP.
+    pub sctp: Vec<PortRange>,
     /// Whether the rule covers ping (ICMP echo).
-    pub(crate) echo: bool,
-    pub(crate) unix: Vec<String>,
-    pub(crate) protocols: BTreeSet<u8>,
+    pub echo: bool,
+    /// Names of AF_UNIX sockets, with `/var/run/` spelled `/run/`.
+    pub unix: Vec<String>,
+    /// The numbers of other IP protocols.
+    pub protocols: BTreeSet<u8>,
 }
 
 impl Traffic {

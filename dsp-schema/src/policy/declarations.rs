@@ -8,18 +8,19 @@ use std::ops::Range;
 
 /// An included file, and what is delegated to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Part {
-    pub(crate) name: String,
-    pub(crate) zones: Zones,
+    /// The file's `href` in the `<include>`.
+    pub name: String,
+    /// The part's own zones, which no other part has.
+    pub zones: Zones,
     /// The undelegated zones that the part's network permissions may name. They can include `outside`.
-    pub(crate) reach: Option<Zones>,
+    pub reach: Option<Zones>,
     /// The processes that the part's workloads may select.
-    pub(crate) workloads: Delegated,
+    pub workloads: Delegated,
     /// The paths that the part's file rules may list.
-    pub(crate) paths: Vec<FilePath>,
+    pub paths: Vec<FilePath>,
     /// The location of the `href` in the main document, as a byte range.
-    pub(crate) span: Range<usize>,
+    pub span: Range<usize>,
 }
 
 impl Part {

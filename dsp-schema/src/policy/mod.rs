@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The model of a checked policy: names are resolved, values are in range, and no rule contradicts another. Only the
-//! parser creates one.
+//! The model of a checked policy: names are resolved, values are in range, and no rule contradicts another.
 
 mod access;
 mod container;

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 /// What some permissions are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Class {
     /// IP protocols other than TCP, UDP and ICMP. Only an `<allow>` or a `<deny>` names them.
     Protocol,
@@ -37,18 +36,22 @@ impl Class {
 
 /// A permission rule of any class.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Permission {
-    pub(crate) class: Class,
-    pub(crate) ends: Ends,
-    pub(crate) networks: Arc<[Network]>,
-    pub(crate) ports: Arc<[PortRange]>,
-    pub(crate) permissions: Permissions,
+    /// What the permissions are about.
+    pub class: Class,
+    /// The zones and their nodes. The target of a system permission is the machine, ScID 0.
+    pub ends: Ends,
+    /// The addresses outside that a network permission is limited to; empty for any.
+    pub networks: Arc<[Network]>,
+    /// The target's ports that a network permission is limited to; empty for any.
+    pub ports: Arc<[PortRange]>,
+    /// The granted and denied permissions.
+    pub permissions: Permissions,
 }
 
 impl Permission {
     /// A rule for any address and port.
-    pub(crate) fn new(class: Class, ends: Ends, permissions: Permissions) -> Self {
+    pub fn new(class: Class, ends: Ends, permissions: Permissions) -> Self {
         Self {
             class,
             ends,
@@ -129,7 +132,7 @@ pub struct Ends {
 
 impl Ends {
     /// Zones on any nodes.
-    pub(crate) fn between(source: &Zones, target: &Zones) -> Self {
+    pub fn between(source: &Zones, target: &Zones) -> Self {
         Self::local(source.clone(), Nodes::any(), target.clone())
     }
 

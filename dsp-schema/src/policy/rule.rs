@@ -17,24 +17,33 @@ use std::sync::Arc;
 
 /// A rule and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Rule {
-    pub(crate) id: u32,
-    pub(crate) part: usize,
-    pub(crate) xml_id: Option<String>,
-    pub(crate) comment: Option<String>,
-    pub(crate) line: usize,
-    pub(crate) column: usize,
+    /// The rule's position in [`Policy::rules`](super::Policy::rules), from 1. Decisions and the audit refer to the rule
+    /// by it.
+    pub id: u32,
+    /// The file that contains the rule: 0 is the main document, and 1 the first part.
+    pub part: usize,
+    /// The rule's `id` attribute.
+    pub xml_id: Option<String>,
+    /// The rule's `comment` attribute.
+    pub comment: Option<String>,
+    /// The line of the rule's start tag.
+    pub line: usize,
+    /// The column of the rule's start tag.
+    pub column: usize,
     /// The location of the name in the rule's start tag, as a range of the document's bytes.
-    pub(crate) span: Range<usize>,
-    pub(crate) condition: Condition,
-    pub(crate) encrypted: bool,
-    pub(crate) body: Body,
+    pub span: Range<usize>,
+    /// When the rule applies, and whether it is enforced.
+    pub condition: Condition,
+    /// Whether the rule's zones must use the tunnel between nodes. Only a grant between zones can require that.
+    pub encrypted: bool,
+    /// The rule's kind and values.
+    pub body: Body,
 }
 
 impl Rule {
     /// A rule without a number, a location or conditions.
-    pub(crate) const fn of(body: Body) -> Self {
+    pub const fn of(body: Body) -> Self {
         Self {
             id: 0,
             part: 0,
@@ -127,10 +136,8 @@ impl Rule {
 
 /// The contents of a rule. A rule with several zones or nodes applies to each combination.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Body {
     /// A socket label: sockets that are bound to one of the ports get a ScID.
-    #[non_exhaustive]
     SocketLabel {
         /// IP protocol number.
         protocol: u8,
@@ -142,7 +149,6 @@ pub enum Body {
     /// A socket, network, process or system permission.
     Permission(Permission),
     /// The zone that a process enters when it executes a labelled binary.
-    #[non_exhaustive]
     Transition {
         /// The ScIDs that the process may have before the transition.
         parent: Zones,
@@ -154,7 +160,6 @@ pub enum Body {
         whose: ProcessFilter,
     },
     /// Only the named nodes may host these zones, that is, send with their ScIDs.
-    #[non_exhaustive]
     Hosting {
         /// The nodes that may host the zones.
         nodes: Nodes,
@@ -162,7 +167,6 @@ pub enum Body {
         zones: Zones,
     },
     /// A `<zone>`: what an ordinary service needs to run in it.
-    #[non_exhaustive]
     Zone {
         /// The zone's ScID.
         zone: ScId,
@@ -174,7 +178,6 @@ pub enum Body {
         mode: Option<Mode>,
     },
     /// A `<program>`: a program that its zone pins.
-    #[non_exhaustive]
     Program {
         /// The zone that pins the program.
         zone: ScId,
@@ -182,7 +185,6 @@ pub enum Body {
         sha256: ProgramDigest,
     },
     /// A `<workload>`: processes of `default` that enter a zone when they execute a program.
-    #[non_exhaustive]
     Workload {
         /// The zone that the processes enter.
         zone: ScId,
@@ -192,7 +194,6 @@ pub enum Body {
         nodes: Nodes,
     },
     /// A `<workload>` that selects containers.
-    #[non_exhaustive]
     Container {
         /// The zone that the containers enter.
         zone: ScId,
@@ -202,7 +203,6 @@ pub enum Body {
         nodes: Nodes,
     },
     /// A `<files>`, or a `<program>` with a path.
-    #[non_exhaustive]
     Files {
         /// The zone that contains the rule.
         zone: ScId,

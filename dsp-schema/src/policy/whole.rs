@@ -17,42 +17,54 @@ use std::ops::Range;
 
 /// A checked distributed security policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Policy {
-    pub(crate) defaults: Defaults,
-    pub(crate) version_label: Option<String>,
-    pub(crate) mode: Mode,
-    pub(crate) default_allow: bool,
+    /// The defaults with which the text was read.
+    pub defaults: Defaults,
+    /// The author's label for this version of the policy.
+    pub version_label: Option<String>,
+    /// Permissive or enforcing.
+    pub mode: Mode,
+    /// Whether an access that no rule covers is allowed.
+    pub default_allow: bool,
     /// Whether denied packets are answered with a rejection; otherwise they are dropped.
-    pub(crate) reject: bool,
+    pub reject: bool,
     /// Whether the module may be unloaded while the policy is enforcing.
-    pub(crate) unload: bool,
+    pub unload: bool,
     /// Whether each TCP segment carries a label; otherwise only the handshake's segments do.
-    pub(crate) every_packet: bool,
+    pub every_packet: bool,
     /// Whether a node is quarantined when a peer proves that it holds one of the node's former keys. Only the servers
     /// use this setting; it is not in the image.
-    pub(crate) quarantine: bool,
+    pub quarantine: bool,
     /// Whether the kernel's own sockets, such as those of NFS, are checked as `default`; otherwise they are exempt.
-    pub(crate) kernel_as_default: bool,
+    pub kernel_as_default: bool,
     /// Whether all traffic between nodes must use the tunnel.
-    pub(crate) encrypt_all: bool,
+    pub encrypt_all: bool,
     /// Whether managers close their nodes to non-members.
-    pub(crate) perimeter: bool,
+    pub perimeter: bool,
     /// The attribute `files`.
-    pub(crate) file_mode: Option<FileMode>,
+    pub file_mode: Option<FileMode>,
     /// The zones and networks whose DNS answers count for `names`, if the policy lists them.
-    pub(crate) resolvers: Option<Peers>,
-    pub(crate) contexts: Vec<Context>,
-    pub(crate) file_modes: BTreeMap<ScId, FileMode>,
-    pub(crate) groups: Vec<Group<Zones>>,
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) node_groups: Vec<Group<Nodes>>,
-    pub(crate) sets: Sets,
-    pub(crate) rules: Vec<Rule>,
-    pub(crate) parts: Vec<Part>,
+    pub resolvers: Option<Peers>,
+    /// The zones that the policy declares, by `<context>` or by `<zone>`, and the [built-in one](Self::unselected_zone).
+    pub contexts: Vec<Context>,
+    /// The attribute `files` of each `<zone>` that has it.
+    pub file_modes: BTreeMap<ScId, FileMode>,
+    /// The groups of zones.
+    pub groups: Vec<Group<Zones>>,
+    /// The nodes that the policy declares.
+    pub nodes: Vec<Node>,
+    /// The groups of nodes.
+    pub node_groups: Vec<Group<Nodes>>,
+    /// The named sets of addresses and ports.
+    pub sets: Sets,
+    /// The rules in document order, except that all `<files>`, and each `<program>` with a path, come last.
+    pub rules: Vec<Rule>,
+    /// The included files, which other operators write.
+    pub parts: Vec<Part>,
     /// The location of the name in the start tag of `<DSP>`, as a range of the document's bytes.
-    pub(crate) root: Range<usize>,
-    pub(crate) source_sha256: [u8; 32],
+    pub root: Range<usize>,
+    /// SHA-256 of the XML. For several files, that of the output of [`files::pack`](crate::input::files::pack).
+    pub source_sha256: [u8; 32],
 }
 
 impl Policy {

@@ -3,16 +3,17 @@
 //! combination in a small world. An answer equals the engine's in every case that it distinguishes. The image decides
 //! as a naive reading of the rules does.
 
+use crate::support::documents::{access, answer, decide_alike};
 use crate::support::generate::{document, rule};
 use crate::support::{generate, naive};
 use dsi_engine::image::{Image, SystemEntry};
 use dsi_engine::outside::Address;
 use dsi_engine::{Moment, Phase, ScId, SnId, SystemPermission};
 use dsp_schema::analysis::{
-    AccessRequest, Addition, Change, ChangeKind, Compiled, Difference, End, Obstacle, Operation,
-    Outcome, Point, ProposalError, Question, Verdict, difference, with_rules,
+    AccessRequest, Addition, Change, ChangeKind, Compiled, End, Obstacle, Operation, Outcome,
+    Point, PolicyChange, PolicyDifference, ProposalError, Question, Verdict, with_rules,
 };
-use dsp_schema::{CompileInput, NAMESPACE, RuleBody, compile, parse};
+use dsp_schema::{CompileInput, NAMESPACE, Policy, policy::Body};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -42,8 +43,9 @@ const ADDRESSES: [&str; 5] = [
 const PORTS: [u16; 7] = [0, 1, 53, 60, 100, 443, 444];
 
 fn compiled(text: &str) -> Compiled {
-    Compiled::new(
-        parse("policy.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}\n{text}")),
+    Compiled::of(
+        Policy::parse("policy.xml", text.as_bytes())
+            .unwrap_or_else(|faults| panic!("{faults}\n{text}")),
     )
     .unwrap()
 }
@@ -228,8 +230,8 @@ fn points(access: &AccessRequest) -> Vec<Point> {
     points
 }
 
-/// The same difference between two policies, with each grouped change split into one change for each pair of zones.
-fn one_by_one(list: &Difference) -> Difference {
+/// The changed decisions between two policies, with each grouped change split into one change for each pair of zones.
+fn one_by_one(list: &PolicyDifference) -> Vec<Change> {
     let each = |change: &Change| match change.what.pairs() {
         None => vec![change.clone()],
         Some(pairs) => Vec::from_iter(pairs.iter().map(|(source, target)| Change {
@@ -237,32 +239,29 @@ fn one_by_one(list: &Difference) -> Difference {
             ..change.clone()
         })),
     };
-    Difference {
-        changes: list.changes.iter().flat_map(each).collect(),
-        ..list.clone()
-    }
+    list.decisions().iter().flat_map(each).collect()
 }
 
 /// Checks every decision of the small world against the list of changes. Each change must match at least one decision.
-fn check_exhaustively(a: &Compiled, b: &Compiled, list: &Difference) -> Result<(), TestCaseError> {
-    let default = a.document().default_allow != b.document().default_allow;
-    prop_assert_eq!(
-        list.settings
+fn check_exhaustively(
+    a: &Compiled,
+    b: &Compiled,
+    list: &PolicyDifference,
+) -> Result<(), TestCaseError> {
+    let has_setting = |name| {
+        list.changes
             .iter()
-            .any(|setting| setting.name == "default"),
-        default
-    );
-    let mode = a.document().mode != b.document().mode;
-    prop_assert_eq!(
-        list.settings.iter().any(|setting| setting.name == "mode"),
-        mode
-    );
+            .any(|change| matches!(change, PolicyChange::Setting(setting) if setting.name == name))
+    };
+    let default = a.model().default_allow != b.model().default_allow;
+    prop_assert_eq!(has_setting("default"), default);
+    let mode = a.model().mode != b.model().mode;
+    prop_assert_eq!(has_setting("mode"), mode);
     let list = &one_by_one(list);
-    let mut met = vec![false; list.changes.len()];
+    let mut met = vec![false; list.len()];
     let mut differs = mode || default;
     for asked in accesses() {
         let listed: Vec<(usize, &Change)> = list
-            .changes
             .iter()
             .enumerate()
             .filter(|(_, change)| matches!(&change.what, ChangeKind::Permission { access, .. } if *access == asked))
@@ -272,7 +271,7 @@ fn check_exhaustively(a: &Compiled, b: &Compiled, list: &Difference) -> Result<(
             let outcomes = (Outcome::of(&was), Outcome::of(&is));
             prop_assert_eq!(
                 outcomes.0,
-                naive::outcome(a.document(), &asked, &at),
+                naive::outcome(a.model(), &asked, &at),
                 "{:?} {:?}",
                 asked,
                 at
@@ -314,12 +313,12 @@ fn check_exhaustively(a: &Compiled, b: &Compiled, list: &Difference) -> Result<(
                 b.policy().transition(parent, binary),
             );
             let became = |t: dsi_engine::Transition| (!t.decision.is_refusal()).then_some(t.scid);
-            prop_assert_eq!(became(was), naive::becomes(a.document(), parent, binary));
+            prop_assert_eq!(became(was), naive::becomes(a.model(), parent, binary));
             let differ = became(was) != became(is);
             differs |= differ;
             let by_rule = was.decision.rule != 0 || is.decision.rule != 0;
-            let matching: Vec<usize> = (0..list.changes.len())
-                .filter(|n| matches!(&list.changes[*n].what, ChangeKind::Transition { parent: p, binary: q, before, after, .. }
+            let matching: Vec<usize> = (0..list.len())
+                .filter(|n| matches!(&list[*n].what, ChangeKind::Transition { parent: p, binary: q, before, after, .. }
                     if (*p, *q, *before, *after) == (parent, binary, became(was), became(is))))
                 .collect();
             prop_assert_eq!(matching.len(), usize::from(differ && by_rule));
@@ -331,11 +330,11 @@ fn check_exhaustively(a: &Compiled, b: &Compiled, list: &Difference) -> Result<(
         for node in NODES {
             let id = SnId::node(node).unwrap();
             let (was, is) = (a.policy().hosting(id, zone), b.policy().hosting(id, zone));
-            prop_assert_eq!(!was.is_refusal(), naive::hosts(a.document(), id, zone));
+            prop_assert_eq!(!was.is_refusal(), naive::hosts(a.model(), id, zone));
             let differ = was.is_refusal() != is.is_refusal();
             differs |= differ;
-            let matching: Vec<usize> = (0..list.changes.len())
-                .filter(|n| matches!(&list.changes[*n].what, ChangeKind::Hosting { scid, nodes, allowed }
+            let matching: Vec<usize> = (0..list.len())
+                .filter(|n| matches!(&list[*n].what, ChangeKind::Hosting { scid, nodes, allowed }
                     if *scid == zone && nodes.contains(u128::from(node)) && *allowed != is.is_refusal()))
                 .collect();
             prop_assert_eq!(matching.len(), usize::from(differ));
@@ -345,15 +344,16 @@ fn check_exhaustively(a: &Compiled, b: &Compiled, list: &Difference) -> Result<(
     // Socket labels change only at the bounds of the rules' port ranges, so testing both sides of each bound covers all
     // ports.
     let bounds: BTreeSet<u16> = a
-        .document()
+        .model()
         .rules
         .iter()
-        .chain(&b.document().rules)
-        .filter_map(|rule| match rule.body {
-            RuleBody::SocketLabel { first, last, .. } => Some([first, last]),
+        .chain(&b.model().rules)
+        .filter_map(|rule| match &rule.body {
+            Body::SocketLabel { ports, .. } => Some(&**ports),
             _ => None,
         })
         .flatten()
+        .flat_map(|&(first, last)| [first, last])
         .flat_map(|port| [port.saturating_sub(1).max(1), port, port.saturating_add(1)])
         .chain([1, u16::MAX])
         .collect();
@@ -366,9 +366,9 @@ fn check_exhaustively(a: &Compiled, b: &Compiled, list: &Difference) -> Result<(
                     .map(|(scid, _)| scid)
             };
             let (was, is) = (scid(a), scid(b));
-            prop_assert_eq!(was, naive::socket(a.document(), protocol, port));
+            prop_assert_eq!(was, naive::socket(a.model(), protocol, port));
             let mut matching = 0;
-            for (n, change) in list.changes.iter().enumerate() {
+            for (n, change) in list.iter().enumerate() {
                 if let ChangeKind::SocketLabel {
                     protocol: p,
                     ports,
@@ -403,8 +403,8 @@ proptest! {
     #[test]
     fn a_difference_lists_exactly_what_differs((a, b) in pair()) {
         let (a, b) = (written(&a), written(&b));
-        check_exhaustively(&a, &b, &difference(&a, &b))?;
-        prop_assert!(difference(&a, &a).is_empty());
+        check_exhaustively(&a, &b, &PolicyDifference::between(&a, &b))?;
+        prop_assert!(decide_alike(&a, &a));
     }
 
     #[test]
@@ -415,19 +415,19 @@ proptest! {
     ) {
         let b = if related { [a.as_slice(), &b[..b.len().min(1)]].concat() } else { b };
         let (a, b) = (compiled(&document(&a)), compiled(&document(&b)));
-        let list = difference(&a, &b);
+        let list = PolicyDifference::between(&a, &b).decisions();
         for parent in [2, 10, 20].map(ScId) {
             for binary in [10, 20].map(ScId) {
                 let (mut outcomes, mut differ) = (BTreeSet::new(), BTreeSet::new());
                 for job in every_job() {
-                    let became = |policy: &Compiled| naive::becomes_of(policy.document(), &job, parent, binary);
+                    let became = |policy: &Compiled| naive::becomes_of(policy.model(), &job, parent, binary);
                     let (was, is) = (became(&a), became(&b));
                     outcomes.insert(was);
                     if was != is {
                         differ.insert((was, is));
                     }
                 }
-                let matching: BTreeSet<_> = list.changes.iter().filter_map(|change| match &change.what {
+                let matching: BTreeSet<_> = list.iter().filter_map(|change| match &change.what {
                     ChangeKind::Transition { parent: p, binary: q, before, after, .. } if (*p, *q) == (parent, binary) =>
                         Some((*before, *after)),
                     _ => None,
@@ -443,12 +443,12 @@ proptest! {
     #[test]
     fn the_reverse_difference_mirrors_the_forward_one((a, b) in pair()) {
         let (a, b) = (written(&a), written(&b));
-        let (forth, back) = (one_by_one(&difference(&a, &b)), one_by_one(&difference(&b, &a)));
-        prop_assert_eq!(forth.changes.len(), back.changes.len());
-        for change in forth.changes {
+        let (forth, back) = (one_by_one(&PolicyDifference::between(&a, &b)), one_by_one(&PolicyDifference::between(&b, &a)));
+        prop_assert_eq!(forth.len(), back.len());
+        for change in forth {
             let what = match change.what {
-                ChangeKind::Permission { access, matter, space, before, after } =>
-                    ChangeKind::Permission { access: matter, matter: access, space, before: after, after: before },
+                ChangeKind::Permission { access, space, before, after } =>
+                    ChangeKind::Permission { access, space, before: after, after: before },
                 ChangeKind::Hosting { scid, nodes, allowed } => ChangeKind::Hosting { scid, nodes, allowed: !allowed },
                 ChangeKind::Transition { parent, binary, before, after, jobs } =>
                     ChangeKind::Transition { parent, binary, before: after, after: before, jobs },
@@ -457,7 +457,7 @@ proptest! {
                 other => return Err(TestCaseError::fail(format!("{other:?}"))),
             };
             let turned = Change { what, before: change.after, after: change.before };
-            prop_assert!(back.changes.contains(&turned), "{:?}\n{:?}", turned, back.changes);
+            prop_assert!(back.contains(&turned), "{:?}\n{:?}", turned, back);
         }
     }
 
@@ -471,7 +471,7 @@ proptest! {
     ) {
         let before = written(&(rules.clone(), allow, false));
         let after = written(&([rules, vec![more]].concat(), allow, false));
-        for change in one_by_one(&difference(&before, &after)).changes {
+        for change in one_by_one(&PolicyDifference::between(&before, &after)) {
             prop_assert!(matches!(change.what, ChangeKind::Permission { before, after, .. } if before < after), "{:?}", change);
         }
     }
@@ -481,7 +481,7 @@ proptest! {
         let mut turned = rules.clone();
         turned.reverse();
         let (a, b) = (written(&(rules, false, false)), written(&(turned, false, false)));
-        prop_assert!(difference(&a, &b).is_empty());
+        prop_assert!(decide_alike(&a, &b));
     }
 
     #[test]
@@ -504,19 +504,19 @@ proptest! {
     ) {
         let policy = compiled(&document(&[]));
         let text = lines.iter().map(|words| words.join(" ")).collect::<Vec<_>>().join("\n");
-        match policy.expectations("some.expect", text.as_bytes()) {
+        match policy.expected_answers("some.expect", text.as_bytes()) {
             Ok(expectations) => {
                 prop_assert!(!expectations.is_empty());
                 for expectation in expectations {
-                    prop_assert!(!policy.answer_at(&expectation.question, &expectation.when).cases.is_empty());
+                    prop_assert!(!answer(&policy, &expectation.query).cases.is_empty());
                 }
             }
             Err(faults) => {
-                prop_assert!(faults.iter().count() > 0);
+                prop_assert!(faults.reports().count() > 0);
                 prop_assert!(dsp_schema::diagnostics::render(&faults, false).contains("some.expect"));
             }
         }
-        if let Ok((questions, _)) = policy.questions("question", &text) {
+        if let Ok(questions) = policy.queries("question", &text) {
             prop_assert!(!questions.is_empty());
         }
     }
@@ -657,11 +657,7 @@ fn each_part_of_a_rule_makes_a_difference() {
                     compiled(&document(std::slice::from_ref(before))),
                     compiled(&document(std::slice::from_ref(after))),
                 );
-                assert_eq!(
-                    difference(&a, &b).is_empty(),
-                    before == after,
-                    "{before}\n{after}"
-                );
+                assert_eq!(decide_alike(&a, &b), before == after, "{before}\n{after}");
             }
         }
     }
@@ -674,8 +670,8 @@ fn each_part_of_a_rule_makes_a_difference() {
         let granted = [network(ends, all, grant)];
         let denied = [network(ends, all, deny)];
         let (a, b) = (compiled(&document(&granted)), compiled(&document(&denied)));
-        assert!(!difference(&a, &b).is_empty(), "{ends}");
-        check_exhaustively(&a, &b, &difference(&a, &b)).unwrap();
+        assert!(!decide_alike(&a, &b), "{ends}");
+        check_exhaustively(&a, &b, &PolicyDifference::between(&a, &b)).unwrap();
     }
 }
 
@@ -698,7 +694,7 @@ fn the_remedy_is_a_rule_that_allows_what_was_denied() {
         "2 execute 10",
         "2 execute 10 becomes 20",
     ] {
-        let question = |policy: &Compiled| policy.questions("question", text).unwrap().0[0];
+        let question = |policy: &Compiled| access(policy, text);
         assert_eq!(
             empty.answer(&question(&empty)).verdict(),
             Verdict::Denied,
@@ -710,7 +706,7 @@ fn the_remedy_is_a_rule_that_allows_what_was_denied() {
         assert_eq!(verdict, Verdict::Allowed, "{text}: {remedy}");
         // The remedy changes nothing but the decision that the question is about.
         assert!(
-            difference(&empty, &fixed).changes.len() <= 1,
+            PolicyDifference::between(&empty, &fixed).decisions().len() <= 1,
             "{text}: {remedy}"
         );
     }
@@ -752,9 +748,9 @@ fn ten_thousand_rules_are_compared_one_by_one() {
         compiled(&text)
     };
     let before = text("443", "connect");
-    assert!(difference(&before, &text("443", "connect")).is_empty());
+    assert!(decide_alike(&before, &text("443", "connect")));
     // Allowing one more port gives one change, which covers all addresses except the denied ones.
-    let found = difference(&before, &text("443-444", "connect"));
+    let found = PolicyDifference::between(&before, &text("443-444", "connect")).decisions();
     let [
         Change {
             what:
@@ -765,9 +761,9 @@ fn ten_thousand_rules_are_compared_one_by_one() {
                 },
             ..
         },
-    ] = found.changes.as_slice()
+    ] = found.as_slice()
     else {
-        panic!("{:?}", found.changes.len());
+        panic!("{:?}", found.len());
     };
     assert_eq!(space.own_ports().only(), Some(444));
     let address = |text: &str| {
@@ -777,8 +773,8 @@ fn ten_thousand_rules_are_compared_one_by_one() {
     assert!(space.addresses().contains(address("192.0.2.7")));
     assert!(!space.addresses().contains(address("198.3.4.7")));
     // Lifting the deny of a network gives exactly one change.
-    let found = difference(&before, &text("443", "send"));
-    assert_eq!(found.changes.len(), 1, "{:?}", found.changes);
+    let found = PolicyDifference::between(&before, &text("443", "send")).decisions();
+    assert_eq!(found.len(), 1, "{:?}", found);
 }
 
 /// The question that a denial of a request at a point would raise. For a datagram it leaves nothing open.
@@ -899,11 +895,11 @@ proptest! {
                 // Blaming a deny rule is correct only if the naive evaluator denies the access at some time even with
                 // everything else granted.
                 Err(Obstacle::Denied { rule }) => {
-                    let mut granted = before.document().clone();
+                    let mut granted = before.model().clone();
                     granted.default_allow = true;
                     let denied = |moment| !naive::outcome(&granted, &access, &Point { moment, ..at }).is_allowed();
                     prop_assert!(moments().any(denied), "{:?}", question);
-                    prop_assert!(before.rule(rule).is_some());
+                    prop_assert!(before.model().rule(rule).is_some());
                 }
                 Err(Obstacle::Undeclared { scid }) => prop_assert_eq!(scid, ScId(50)),
                 Err(other) => prop_assert!(false, "{:?}: {}", question, other),
@@ -918,7 +914,7 @@ proptest! {
         let after = &proposal.policy;
         for (question, access, at) in &wanted {
             prop_assert_eq!(after.answer(question).verdict(), Verdict::Allowed);
-            prop_assert!(naive::outcome(after.document(), access, at).is_allowed());
+            prop_assert!(naive::outcome(after.model(), access, at).is_allowed());
         }
         for asked in accesses() {
             for at in points(&asked) {
@@ -1064,7 +1060,7 @@ fn rules_are_inserted_and_all_other_bytes_stay() {
         let (made, rules) = with_rules(&text, std::slice::from_ref(&addition)).unwrap();
         assert_eq!(made, format!("{head}{after}</DSP>\n<!-- end -->\n"));
         assert_eq!(rules, [r.as_str()]);
-        let read = parse("policy.xml", made.as_bytes()).unwrap();
+        let read = Policy::parse("policy.xml", made.as_bytes()).unwrap();
         assert_eq!(
             read.rules.last().unwrap().comment.as_deref(),
             Some("3 times, by <a \"b\"> & ?c")
@@ -1115,7 +1111,7 @@ fn a_transition_is_proposed_only_for_the_requested_processes() {
         ("cgroup /init.scope/a user 0", false),
     ] {
         let asked = format!("2 execute 10 {whose}");
-        let when = policy.questions("question", &asked).unwrap().1;
+        let when = policy.queries("question", &asked).unwrap().remove(0).when;
         let Some(remedy) = policy.remedy_of(&EXECUTE, &when.whose) else {
             assert!(!named, "{whose}");
             continue;
@@ -1151,9 +1147,9 @@ fn conditions_that_multiply_are_analysed_within_bounds() {
         outcomes,
         [None, Some(ScId(10)), Some(ScId(20)), Some(ScId(30))].into()
     );
-    assert!(difference(&before, &before).is_empty());
+    assert!(decide_alike(&before, &before));
     rules[0] = transition("unit=\"u0.service\" user=\"0\"", 31);
-    let changes = difference(&before, &compiled(&document(&rules))).changes;
+    let changes = PolicyDifference::between(&before, &compiled(&document(&rules))).decisions();
     let [
         Change {
             what:
@@ -1192,7 +1188,7 @@ fn denying_everything_denies_the_clock_and_sets_its_bit_only_if_a_rule_grants_it
         assert_eq!(policy.answer(&clock(10)).verdict(), Verdict::Denied);
         let allowed = policy.answer(&clock(20)).verdict() == Verdict::Allowed;
         assert_eq!(allowed, named);
-        let image = compile(policy.document(), &INPUT).unwrap();
+        let image = policy.model().compile(&INPUT).unwrap();
         let image = Image::validate(&image).unwrap();
         let names = |e: SystemEntry| (e.allow | e.deny) & SystemPermission::SetTime.bit() != 0;
         assert_eq!(image.entries().any(names), named);

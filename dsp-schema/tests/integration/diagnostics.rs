@@ -2,7 +2,7 @@
 //! Shows that each error in a document is reported with its code, line and column, the invalid text and a fix. All
 //! errors are reported at once, and the corrected version of each document is accepted.
 
-use dsp_schema::{Diagnostics, diagnostics, parse};
+use dsp_schema::{Diagnostics, Policy, diagnostics};
 
 /// A document around these contexts and rules; the contexts' line is 3, the rules start at line 7.
 fn document(rules: &str) -> String {
@@ -20,7 +20,7 @@ fn document(rules: &str) -> String {
 }
 
 fn faults(text: &str) -> Diagnostics {
-    match parse("policy.xml", text.as_bytes()) {
+    match Policy::parse("policy.xml", text.as_bytes()) {
         Ok(_) => panic!("accepted:\n{text}"),
         Err(faults) => faults,
     }
@@ -30,11 +30,11 @@ fn faults(text: &str) -> Diagnostics {
 fn summary(faults: &Diagnostics) -> Vec<(&'static str, usize, usize, String)> {
     let source = faults.source();
     faults
-        .iter()
+        .reports()
         .map(|fault| {
             let at = source.position(fault.span.start);
             (
-                fault.kind.code(),
+                fault.code,
                 at.line,
                 at.column,
                 source.text()[fault.span.clone()].to_owned(),
@@ -61,7 +61,7 @@ fn one(rules: &str, code: &str, line: usize, column: usize, text: &str) -> Strin
 
 #[track_caller]
 fn sound(rules: &str) {
-    if let Err(faults) = parse("policy.xml", document(rules).as_bytes()) {
+    if let Err(faults) = Policy::parse("policy.xml", document(rules).as_bytes()) {
         panic!("{faults}");
     }
 }
@@ -116,7 +116,7 @@ fn a_syntax_error_is_reported_with_its_location() {
         faults("<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\">\n  <rules>\n  </rule>\n</DSP>\n");
     assert_eq!(summary(&faults)[0].0, "syntax");
     assert_eq!(summary(&faults)[0].1, 3);
-    assert_eq!(faults.iter().count(), 1);
+    assert_eq!(faults.reports().count(), 1);
     let text = diagnostics::render(&faults, false);
     assert!(text.contains("policy.xml:3:"), "{text}");
     assert!(text.contains("expected 'rules' tag, not 'rule'"), "{text}");
@@ -132,9 +132,9 @@ fn entities_and_dtds_are_refused() {
 
 #[test]
 fn binary_input_is_refused() {
-    assert_eq!(faults("").iter().next().unwrap().kind.code(), "syntax");
-    let faults = parse("policy.xml", b"<DSP>\n \xff</DSP>").unwrap_err();
-    assert_eq!(faults.iter().next().unwrap().kind.code(), "not-utf8");
+    assert_eq!(faults("").reports().next().unwrap().code, "syntax");
+    let faults = Policy::parse("policy.xml", b"<DSP>\n \xff</DSP>").unwrap_err();
+    assert_eq!(faults.reports().next().unwrap().code, "not-utf8");
     assert!(
         faults
             .to_string()
@@ -655,7 +655,7 @@ fn declarations_are_checked() {
         "redeclared"
     );
     assert_eq!(code("<node SnID=\"1\" name=\"a\"/>"), "unknown-element");
-    parse(
+    Policy::parse(
         "policy.xml",
         with("<context ScID=\" 2 \" name=\"system\"/>").as_bytes(),
     )
@@ -677,18 +677,18 @@ fn mode_and_sections_are_checked() {
         code("<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\" default=\"no\"><rules/></DSP>"),
         "bad-word"
     );
-    assert!(parse("p", b"<DSP xmlns='urn:dsi:dsp:1' mode='enforcing'/>").is_ok());
+    assert!(Policy::parse("p", b"<DSP xmlns='urn:dsi:dsp:1' mode='enforcing'/>").is_ok());
     assert_eq!(
         code("<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><rules/><rules/></DSP>"),
         "repeated-element"
     );
-    let dsp = parse(
+    let dsp = Policy::parse(
         "p",
         b"<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\" default=\"allow\"><rules/></DSP>",
     )
     .unwrap();
     assert!(dsp.default_allow);
-    let dsp = parse(
+    let dsp = Policy::parse(
         "p",
         b"<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><rules/></DSP>",
     )
@@ -725,7 +725,7 @@ fn all_errors_are_reported_at_once_in_source_order() {
 #[test]
 fn errors_beyond_a_hundred_are_only_counted() {
     let faults = faults(&document(&"<x/>\n".repeat(1000)));
-    assert_eq!((faults.iter().count(), faults.omitted()), (100, 900));
+    assert_eq!((faults.reports().count(), faults.omitted()), (100, 900));
     assert!(
         diagnostics::render(&faults, false)
             .ends_with("policy.xml: 1000 errors, the first 100 shown\n")

@@ -2,9 +2,10 @@
 //! Shows that the policies in the documentation are valid. Each XML block parses and compiles; a bare rule is placed in
 //! a document with the page's declarations. The documented expectations are met by their example.
 
+use crate::support::documents::assert_meets;
 use dsi_engine::image::Image;
-use dsp_schema::analysis::{Compiled, Verdict};
-use dsp_schema::{CompileInput, Document, Policy};
+use dsp_schema::analysis::Compiled;
+use dsp_schema::{CompileInput, Policy};
 
 #[test]
 fn every_policy_of_the_documentation_compiles() {
@@ -99,22 +100,6 @@ fn the_expectations_of_the_documentation_are_met() {
         .next()
         .unwrap();
     let example = include_bytes!("../../examples/outside.xml");
-    let policy = Compiled::new(Document::parse("outside.xml", example).unwrap()).unwrap();
-    let expectations = policy
-        .expectations("docs/policy/test-and-compare.md", block.as_bytes())
-        .unwrap_or_else(|faults| panic!("{faults}"));
-    assert_eq!(expectations.len(), 6);
-    for expectation in expectations {
-        let met = if expectation.allowed {
-            Verdict::Allowed
-        } else {
-            Verdict::Denied
-        };
-        assert_eq!(
-            policy.answer(&expectation.question).verdict(),
-            met,
-            "{}",
-            expectation.text
-        );
-    }
+    let policy = Compiled::of(Policy::parse("outside.xml", example).unwrap()).unwrap();
+    assert_eq!(assert_meets(&policy, block.as_bytes()), 6);
 }

@@ -2,13 +2,14 @@
 //! Shows that the example policies compile to valid images, which decide as the 2004 article describes. Each denied
 //! access is paired with an allowed one.
 
+use crate::support::documents::{assert_meets, verdict};
 use dsi_engine::image::Image;
 use dsi_engine::outside::Address;
 use dsi_engine::{
     Mode, NetworkPermission, Peer, PolicyMeta, Reason, Remote, ScId, SnId, SocketPermission,
 };
 use dsp_schema::analysis::{Compiled, Verdict};
-use dsp_schema::{CompileInput, Document, Names, RuleBody};
+use dsp_schema::{CompileInput, Names, Policy, policy::Body};
 
 const SOMEWHERE: Remote = Remote {
     address: Address(0, 0xFFFF_C000_0201),
@@ -31,8 +32,8 @@ const INSTANCES: &str = include_str!("../../examples/two-instances.xml");
 const UDP: u8 = 17;
 const TCP: u8 = 6;
 
-fn read(text: &str) -> Document {
-    Document::parse("example.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"))
+fn read(text: &str) -> Policy {
+    Policy::parse("example.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"))
 }
 
 fn peer(scid: u32, snid: u32) -> Peer {
@@ -51,8 +52,8 @@ fn the_image_of_an_example_validates_and_carries_its_input() {
         let meta: PolicyMeta = image.meta();
         assert_eq!(meta.version(), 7);
         assert_eq!(meta.cluster(), &INPUT.cluster_uuid);
-        assert_eq!(meta.source_sha256(), &document.dsp.source_sha256);
-        assert_eq!(meta.rules() as usize, document.rule_count());
+        assert_eq!(meta.source_sha256(), &document.source_sha256);
+        assert_eq!(meta.rules() as usize, document.rules.len());
         assert_eq!(
             bytes,
             read(text).compile(&INPUT).unwrap(),
@@ -64,7 +65,6 @@ fn the_image_of_an_example_validates_and_carries_its_input() {
 #[test]
 fn the_article_has_twelve_rules_and_they_come_first() {
     let kinds: Vec<&str> = read(ENFORCING)
-        .dsp
         .rules
         .iter()
         .take(12)
@@ -81,16 +81,15 @@ fn the_article_has_twelve_rules_and_they_come_first() {
 fn permissive_and_enforcing_have_the_same_rules() {
     let bodies = |text| {
         read(text)
-            .dsp
             .rules
             .into_iter()
             .map(|rule| rule.body)
-            .collect::<Vec<RuleBody>>()
+            .collect::<Vec<Body>>()
     };
     assert_eq!(bodies(ENFORCING), bodies(PERMISSIVE));
     assert_eq!(bodies(ENFORCING).len(), bodies(CHANGED).len() + 1);
-    assert_eq!(read(PERMISSIVE).dsp.mode, Mode::Permissive);
-    assert_eq!(read(ENFORCING).dsp.mode, Mode::Enforcing);
+    assert_eq!(read(PERMISSIVE).mode, Mode::Permissive);
+    assert_eq!(read(ENFORCING).mode, Mode::Enforcing);
 }
 
 #[test]
@@ -265,8 +264,8 @@ fn the_changed_policy_takes_ringbell_from_maintenance_and_nothing_else() {
 
 #[test]
 fn names_explain_decisions() {
-    let dsp = read(ENFORCING).dsp;
-    let names = Names::of(&dsp);
+    let dsp = read(ENFORCING);
+    let names = dsp.names();
     assert_eq!(names.explain_context(10), "10 (phonemania)");
     assert_eq!(names.explain_context(2), "2 (default)");
     assert_eq!(names.explain_context(u32::MAX), "outside");
@@ -300,7 +299,7 @@ fn names_explain_decisions() {
 
 #[test]
 fn conditional_rules_apply_only_under_their_conditions() {
-    let policy = Compiled::new(read(CONDITIONS)).unwrap();
+    let policy = Compiled::of(read(CONDITIONS)).unwrap();
     let expected = b"allow default connect outside port 443 phase installation
         deny  default connect outside port 443 phase execution
         allow shop network:connect till at 2026-12-31T23:59:59Z
@@ -314,7 +313,7 @@ fn conditional_rules_apply_only_under_their_conditions() {
 
 #[test]
 fn two_operators_run_the_same_program_each_in_their_own_zone() {
-    let policy = Compiled::new(read(INSTANCES)).unwrap();
+    let policy = Compiled::of(read(INSTANCES)).unwrap();
     assert_meets(
         &policy,
         b"allow default execute postgres becomes phonemania unit postgres@phonemania.service
@@ -336,11 +335,8 @@ fn two_operators_run_the_same_program_each_in_their_own_zone() {
 
 #[test]
 fn an_expectation_of_a_slice_is_not_met_where_its_jobs_differ() {
-    let policy = Compiled::new(read(INSTANCES)).unwrap();
-    let verdict = |question: &str| {
-        let (questions, when) = policy.questions("question", question).unwrap();
-        policy.answer_at(&questions[0], &when).verdict()
-    };
+    let policy = Compiled::of(read(INSTANCES)).unwrap();
+    let verdict = |question: &str| verdict(&policy, question);
     // Two of the slice's processes may execute `postgres`, and enter different zones. The others are denied.
     for rest in ["", " cgroup /system.slice", " unit postgres@*.service"] {
         let question = format!("default execute postgres{rest}");
@@ -362,19 +358,6 @@ fn an_expectation_of_a_slice_is_not_met_where_its_jobs_differ() {
         verdict("default execute postgres becomes dumps cgroup /dumps.slices user 900"),
         Verdict::Denied
     );
-}
-
-/// Asserts that a policy meets a file of expectations.
-#[track_caller]
-fn assert_meets(policy: &Compiled, expected: &[u8]) {
-    for expectation in policy.expectations("expected", expected).unwrap() {
-        let answer = policy.answer_at(&expectation.question, &expectation.when);
-        let verdict = match expectation.allowed {
-            true => Verdict::Allowed,
-            false => Verdict::Denied,
-        };
-        assert_eq!(answer.verdict(), verdict, "{}", expectation.text);
-    }
 }
 
 #[test]

@@ -1,23 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of `files="..."` and `<files>`: errors, warnings, delegation, the image, and the analysis.
 
+use crate::support::documents::decide_alike;
 use crate::support::xmllint;
 use dsi_engine::ScId;
 use dsi_engine::files::FileMode;
 use dsi_engine::image::{FileEntry, Image};
-use dsp_schema::analysis::{Compiled, FileAnalysis, FileSubject, file_difference};
+use dsp_schema::analysis::{
+    Compiled, FileAnalysis, FileSubject, PolicyChange, PolicyDifference, Topic,
+};
 use dsp_schema::input::files::{File, pack};
-use dsp_schema::{CompileInput, Diagnostics, Document, IncrementalParser, NAMESPACE, parse};
+use dsp_schema::{Defaults, Diagnostics, IncrementalPolicy, NAMESPACE, Policy};
 use sha2::{Digest, Sha256};
 
 const NAME: &str = "policy.xml";
 /// A time in the summer of 2026.
 const NOW: u64 = 1_782_000_000;
 const CONFINED: &str = "files='confined'";
-const INPUT: CompileInput = CompileInput {
-    cluster_uuid: [1; 16],
-    version: 1,
-};
 
 /// A document with the zone web on line 2, and db on line 3.
 pub fn document(attributes: &str, web: &str, db: &str) -> String {
@@ -28,8 +27,8 @@ pub fn document(attributes: &str, web: &str, db: &str) -> String {
 }
 
 #[track_caller]
-fn read(source: impl AsRef<[u8]>) -> Document {
-    Document::parse(NAME, source.as_ref()).unwrap_or_else(|faults| panic!("{faults}"))
+fn read(source: impl AsRef<[u8]>) -> Policy {
+    Policy::parse(NAME, source.as_ref()).unwrap_or_else(|faults| panic!("{faults}"))
 }
 
 /// Each diagnostic as `CODE@LINE`.
@@ -44,7 +43,7 @@ pub fn places(found: Option<Diagnostics>) -> String {
 }
 
 fn errors(source: impl AsRef<[u8]>) -> String {
-    places(Document::parse(NAME, source.as_ref()).err())
+    places(Policy::parse(NAME, source.as_ref()).err())
 }
 
 fn warnings(text: &str) -> String {
@@ -99,7 +98,7 @@ fn the_number_of_paths_is_limited_to_what_an_image_holds() {
             "",
         )
     };
-    let policy = Compiled::new(read(text(FileEntry::MAX_COUNT - 1))).unwrap();
+    let policy = Compiled::of(read(text(FileEntry::MAX_COUNT - 1))).unwrap();
     assert_eq!(policy.policy().files().count(), FileEntry::MAX_COUNT);
     assert_eq!(errors(text(FileEntry::MAX_COUNT)), "too-many@1");
 }
@@ -189,8 +188,8 @@ fn a_path_is_delegated_to_one_part() {
 #[test]
 fn a_part_can_only_tighten_the_mode() {
     assert_eq!(errors(with_part("", "files='open'", "")), "not-delegated@2");
-    let files = read(with_part("", CONFINED, "")).files;
-    let modes = [20, 100].map(|zone| files.mode_of(ScId(zone)));
+    let policy = read(with_part("", CONFINED, ""));
+    let modes = [20, 100].map(|zone| policy.file_mode_of(ScId(zone)));
     assert_eq!(modes, [FileMode::Audit, FileMode::Confined]);
 }
 
@@ -201,10 +200,16 @@ fn file_rules_are_numbered_after_all_others() {
         "",
         "<files id='own' write='/srv/a'/>",
     ));
-    let last = document.rule_count() as u32;
-    let ids = Vec::from_iter(document.files.rules.iter().map(|it| it.id));
+    let last = document.rules.len() as u32;
+    let ids = Vec::from_iter(
+        document
+            .rules
+            .iter()
+            .filter(|rule| rule.body.kind() == "files")
+            .map(|rule| rule.id),
+    );
     assert_eq!(ids, [last - 1, last]);
-    let policy = Compiled::new(document).unwrap();
+    let policy = Compiled::of(document).unwrap();
     assert_eq!(
         policy.rule_in_words(last, "dir/main.xml"),
         "files \"own\" (dir/a.xml:2)"
@@ -247,25 +252,6 @@ fn enterprise_linux_and_ubuntu_have_their_own_ways_out() {
 }
 
 #[test]
-fn the_released_parsers_refuse_what_they_cannot_return() {
-    let plain = document("", "", "");
-    let dsp = parse(NAME, plain.as_bytes()).unwrap();
-    assert_eq!(
-        read(&plain).compile(&INPUT),
-        dsp_schema::compile(&dsp, &INPUT)
-    );
-    for text in [
-        document(CONFINED, "", ""),
-        document("", "<files write='/srv'/>", ""),
-        plain.replace("'10'", "'10' files='audit'"),
-    ] {
-        read(&text);
-        assert!(parse(NAME, text.as_bytes()).unwrap_err().iter().count() > 0);
-        assert!(IncrementalParser::new(NAME, text.as_bytes()).is_err());
-    }
-}
-
-#[test]
 fn incremental_parsing_equals_a_whole_parse() {
     let rules: String = (1..50)
         .map(|n| format!("<network_permission><source_ScID>web</source_ScID><target_ScID>db</target_ScID><port>{n}</port><grant>connect</grant></network_permission>\n"))
@@ -274,7 +260,7 @@ fn incremental_parsing_equals_a_whole_parse() {
         document(mode, web, "").replace("</DSP>", &format!("<rules>{rules}</rules></DSP>"))
     };
     let mut former = text("", "");
-    let mut parser = IncrementalParser::of_document(NAME, former.as_bytes()).unwrap();
+    let mut parser = IncrementalPolicy::parse(NAME, former.as_bytes(), Defaults::Safe).unwrap();
     for next in [
         text(CONFINED, ""),
         text(CONFINED, "<files write='/a'/>"),
@@ -287,7 +273,7 @@ fn incremental_parsing_equals_a_whole_parse() {
         parser = parser
             .change(NAME, old, new, &edits, Sha256::digest(new).into())
             .unwrap();
-        assert_eq!(parser.document(), &read(&next));
+        assert_eq!(parser.policy(), &read(&next));
         assert!(parser.was_partial(), "{next}");
         former = next;
     }
@@ -388,17 +374,17 @@ fn a_difference_lists_every_changed_decision_at_a_listed_path() {
             "</DSP>",
             "<zone name='other' ScID='30' files='open'/></DSP>",
         );
-        if let Ok(document) = Document::parse(NAME, text.as_bytes()) {
-            return Compiled::new(document).unwrap();
+        if let Ok(document) = Policy::parse(NAME, text.as_bytes()) {
+            return Compiled::of(document).unwrap();
         }
     };
     for _ in 0..200 {
         let (before, after) = (policy(), policy());
-        assert!(file_difference(&before, &before).is_empty());
-        let found = file_difference(&before, &after);
+        assert!(decide_alike(&before, &before));
+        let found = PolicyDifference::between(&before, &after);
         let sides = [&before, &after].map(FileAnalysis::new);
-        let listed = before.files().paths().chain(after.files().paths());
-        for (_, listed) in listed {
+        let listed = before.model().paths().chain(after.model().paths());
+        for (.., listed) in listed {
             for asked in [
                 "web read",
                 "web write",
@@ -408,11 +394,17 @@ fn a_difference_lists_every_changed_decision_at_a_listed_path() {
                 "other write",
             ] {
                 let text = format!("{asked} {} phase installation", listed.path);
-                let (question, when) = after.file_question("", &text).unwrap().unwrap();
+                let query = after.queries("", &text).unwrap().remove(0);
+                let Topic::File(question) = query.topic else {
+                    panic!("{text}");
+                };
                 let outcomes = sides
                     .each_ref()
-                    .map(|it| it.answer(&question, &when).cases[0].finding.outcome);
+                    .map(|it| it.answer(&question, &query.when).cases[0].finding.outcome);
                 let is_listed = found.changes.iter().any(|change| {
+                    let PolicyChange::File(change) = change else {
+                        return false;
+                    };
                     let is_subject = match change.subject {
                         FileSubject::Zone(zone) => zone == question.zone,
                         _ => true,
@@ -437,13 +429,17 @@ fn ten_thousand_paths_of_a_thousand_zones_are_compared_in_full() {
             "<DSP xmlns='{NAMESPACE}' mode='enforcing' {CONFINED}>{}</DSP>",
             String::from_iter(zones)
         );
-        Compiled::new(read(text)).unwrap()
+        Compiled::of(read(text)).unwrap()
     };
     let private = |zone| {
         let paths = Vec::from_iter((0..10).map(|n| format!("/srv/{zone}/{n}")));
         format!("<files private='{}' write='/run/shared'/>", paths.join(" "))
     };
-    let found = file_difference(&policy(&|_| String::new()), &policy(&private));
+    let found = PolicyDifference::between(&policy(&|_| String::new()), &policy(&private));
     // Each zone may now write its paths, and the others may no longer read them.
-    assert_eq!((found.changes.len(), found.incomplete), (2000, false));
+    let of_paths = found
+        .changes
+        .iter()
+        .filter(|change| matches!(change, PolicyChange::File(_)));
+    assert_eq!((of_paths.count(), found.incomplete), (2000, false));
 }

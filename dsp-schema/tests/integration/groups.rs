@@ -3,11 +3,12 @@
 //! combination, and a deny overrides a grant. Invalid groups are reported, and an oversized rule is refused before
 //! anything is expanded. Each refused case is paired with an accepted one.
 
+use crate::support::documents::access;
 use dsi_engine::image::Image;
 use dsi_engine::outside::Address;
 use dsi_engine::{Peer, ProcessPermission, Remote, ScId, SnId, SocketPermission, SystemPermission};
 use dsp_schema::analysis::{Compiled, Verdict};
-use dsp_schema::{CompileInput, DiagnosticKind, Names, compile, diagnostics, parse};
+use dsp_schema::{CompileInput, Policy, diagnostics};
 
 const INPUT: CompileInput = CompileInput {
     cluster_uuid: [7; 16],
@@ -30,8 +31,9 @@ const CONTEXTS: &str = "<group name=\"everyone\">operators tenants</group>\
 
 fn image(rules: &str) -> Vec<u8> {
     let text = document(CONTEXTS, rules);
-    let dsp = parse("policy.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"));
-    compile(&dsp, &INPUT).unwrap()
+    let dsp =
+        Policy::parse("policy.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"));
+    dsp.compile(&INPUT).unwrap()
 }
 
 fn group(name: &str, members: &str) -> String {
@@ -42,13 +44,13 @@ fn group(name: &str, members: &str) -> String {
 #[track_caller]
 fn one(contexts: &str, rules: &str, code: &str, text: &str) -> String {
     let document = document(contexts, rules);
-    let faults = match parse("policy.xml", document.as_bytes()) {
+    let faults = match Policy::parse("policy.xml", document.as_bytes()) {
         Ok(_) => panic!("accepted:\n{document}"),
         Err(faults) => faults,
     };
     let found: Vec<_> = faults
-        .iter()
-        .map(|fault| (fault.kind.code(), &document[fault.span.clone()]))
+        .reports()
+        .map(|fault| (fault.code, &document[fault.span.clone()]))
         .collect();
     assert_eq!(found, [(code, text)], "{faults}");
     diagnostics::render(&faults, false)
@@ -314,8 +316,8 @@ fn a_group_cannot_contain_itself_and_its_members_must_be_declared() {
         chain += &group(&format!("g{n}"), &format!("g{}", n + 1));
     }
     chain += &group("g20000", "x");
-    let dsp =
-        parse("policy.xml", document(&chain, "").as_bytes()).unwrap_or_else(|f| panic!("{f}"));
+    let dsp = Policy::parse("policy.xml", document(&chain, "").as_bytes())
+        .unwrap_or_else(|f| panic!("{f}"));
     let first = dsp.groups.iter().find(|group| group.name == "g0").unwrap();
     assert_eq!(
         first.members.iter().map(|z| z.0).collect::<Vec<_>>(),
@@ -334,7 +336,7 @@ fn groups_are_counted_as_they_are_copied() {
     // A member that a group names again is not copied again.
     let twice = group("x", &"big ".repeat(200_000));
     let text = document(&format!("{all}{big}{twice}"), "");
-    let dsp = parse("policy.xml", text.as_bytes()).unwrap_or_else(|f| panic!("{f}"));
+    let dsp = Policy::parse("policy.xml", text.as_bytes()).unwrap_or_else(|f| panic!("{f}"));
     assert_eq!(dsp.groups[1].members.count(), 20_000);
     // A group's ranges are copied into each group that includes it, and identical copies still count toward the limit.
     // Here one group includes 300 others.
@@ -344,9 +346,9 @@ fn groups_are_counted_as_they_are_copied() {
         format!("{all}{big}{groups}{}", group("x", &names.join(" ")))
     };
     let text = document(&names(90), "");
-    parse("policy.xml", text.as_bytes()).unwrap_or_else(|f| panic!("{f}"));
-    let faults = parse("policy.xml", document(&names(120), "").as_bytes()).unwrap_err();
-    let codes: Vec<_> = faults.iter().map(|fault| fault.kind.code()).collect();
+    Policy::parse("policy.xml", text.as_bytes()).unwrap_or_else(|f| panic!("{f}"));
+    let faults = Policy::parse("policy.xml", document(&names(120), "").as_bytes()).unwrap_err();
+    let codes: Vec<_> = faults.reports().map(|fault| fault.code).collect();
     assert_eq!(codes, ["groups-too-large"]);
 }
 
@@ -357,17 +359,13 @@ fn a_long_cycle_is_reported_only_in_part() {
         chain += &group(&format!("g{n}"), &format!("g0 g{} g0", n + 1));
     }
     chain += &group("g3000", "g0");
-    let faults = parse("policy.xml", document(&chain, "").as_bytes()).unwrap_err();
+    let faults = Policy::parse("policy.xml", document(&chain, "").as_bytes()).unwrap_err();
     let mut before = 0;
-    for fault in faults.iter() {
-        let DiagnosticKind::GroupCycle { path } = &fault.kind else {
-            panic!("{fault:?}");
-        };
+    for fault in faults.reports() {
+        let path = fault.message.strip_prefix("a group contains itself: ");
+        let path = Vec::from_iter(path.unwrap().split(" > "));
         assert!(path.len() <= 16, "{path:?}");
-        assert_eq!(
-            (path[0].as_str(), path[path.len() - 1].as_str()),
-            ("g0", "g0")
-        );
+        assert_eq!((path[0], path[path.len() - 1]), ("g0", "g0"));
         let line = document(&chain, "");
         let group = line[..fault.span.start].matches("<group").count();
         assert!(group > before, "one for each group that holds g0");
@@ -380,8 +378,8 @@ fn a_long_cycle_is_reported_only_in_part() {
 
 #[test]
 fn a_range_declares_zones_and_names_all_of_them() {
-    let dsp = parse("policy.xml", document(CONTEXTS, "").as_bytes()).unwrap();
-    let names = Names::of(&dsp);
+    let dsp = Policy::parse("policy.xml", document(CONTEXTS, "").as_bytes()).unwrap();
+    let names = dsp.names();
     assert_eq!(names.explain_context(1500), "1500 (tenants)");
     assert_eq!(
         (names.context(1500), names.spell_context(1500)),
@@ -425,7 +423,7 @@ fn a_range_declares_zones_and_names_all_of_them() {
     image(&transition("default", "1999", "1000"));
     // The greatest range there can be costs nothing as long as no rule names it.
     let all = "<context ScID=\"3-4294967294\" name=\"all\"/>";
-    parse(
+    Policy::parse(
         "policy.xml",
         document(all, &transition("2", "4000000000", "3")).as_bytes(),
     )
@@ -450,9 +448,9 @@ fn what_has_to_be_one_zone_cannot_be_a_group() {
         CONTEXTS,
         &network("operators", "tenants", "<grant>connect</grant>"),
     );
-    let policy = Compiled::new(parse("policy.xml", text.as_bytes()).unwrap()).unwrap();
+    let policy = Compiled::of(Policy::parse("policy.xml", text.as_bytes()).unwrap()).unwrap();
     let message = policy
-        .questions("question", "operators connect 1500")
+        .queries("question", "operators connect 1500")
         .unwrap_err()
         .to_string();
     assert!(
@@ -460,22 +458,16 @@ fn what_has_to_be_one_zone_cannot_be_a_group() {
         "{message}"
     );
     let message = policy
-        .questions("question", "edge host ringbell")
+        .queries("question", "edge host ringbell")
         .unwrap_err()
         .to_string();
     assert!(message.contains("one node, but edge has 3"), "{message}");
-    let asked = policy
-        .questions("question", "phonemania network:connect 1500")
-        .unwrap()
-        .0;
-    assert_eq!(policy.answer(&asked[0]).verdict(), Verdict::Allowed);
-    let refused = policy
-        .questions("question", "1500 network:connect phonemania")
-        .unwrap()
-        .0;
-    assert_eq!(policy.answer(&refused[0]).verdict(), Verdict::Denied);
+    let asked = access(&policy, "phonemania network:connect 1500");
+    assert_eq!(policy.answer(&asked).verdict(), Verdict::Allowed);
+    let refused = access(&policy, "1500 network:connect phonemania");
+    assert_eq!(policy.answer(&refused).verdict(), Verdict::Denied);
     assert_eq!(
-        policy.remedy(&refused[0]).unwrap(),
+        policy.remedy(&refused).unwrap(),
         "<network_permission><source_ScID>1500</source_ScID><target_ScID>phonemania</target_ScID>\
          <grant>connect</grant></network_permission>"
     );
@@ -516,7 +508,7 @@ fn an_oversized_rule_is_refused_before_it_is_expanded() {
         "<transition><parent_ScID>some</parent_ScID>\
         <binary_ScID>some</binary_ScID><new_ScID>10</new_ScID></transition>",
     );
-    parse("policy.xml", document(contexts, &some("send")).as_bytes()).unwrap();
+    Policy::parse("policy.xml", document(contexts, &some("send")).as_bytes()).unwrap();
     one(
         &contexts.replace("2009", "1009"),
         &format!("{}{first}{second}{second}{second}", some("connect")),

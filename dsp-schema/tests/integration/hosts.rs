@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of `names` on `<allow>`, and of `resolvers` on `<DSP>`.
 
-use crate::support::documents::{INPUT, NAME, can, document, errors, read, warnings, with_parts};
+use crate::support::documents::{
+    INPUT, NAME, access, can, document, errors, read, warnings, with_parts,
+};
 use crate::support::xmllint;
 use dsi_engine::host::covers;
 use dsi_engine::outside::Address;
 use dsi_engine::{Image, Peer, Remote, ScId, SnId};
-use dsp_schema::analysis::{Compiled, host_difference};
-use dsp_schema::{Defaults, Document, IncrementalParser, Policy};
+use dsp_schema::analysis::{Compiled, PolicyChange, PolicyDifference};
+use dsp_schema::{Defaults, IncrementalPolicy, Policy};
 use fastrand::Rng;
 use sha2::{Digest, Sha256};
 
@@ -99,7 +101,7 @@ fn an_invalid_name_gets_the_fix() {
     ] {
         let source = document("", &rule(name));
         assert_eq!(errors(&source), "bad-name@2", "{name}");
-        let text = Document::parse(NAME, source.as_bytes()).unwrap_err();
+        let text = Policy::parse(NAME, source.as_bytes()).unwrap_err();
         assert!(text.to_string().contains(fix), "{text}");
     }
 }
@@ -191,8 +193,8 @@ fn a_policy_with_the_former_defaults_keeps_the_metadata_service_open() {
     let former = Policy::parse_with(NAME, source.as_ref(), Defaults::Former).unwrap();
     let policy = Compiled::of(former).unwrap();
     let question = "a connect outside:169.254.169.254 port 80";
-    let (questions, ..) = policy.questions_within("", question).unwrap();
-    assert!(policy.answer(&questions[0]).goes_ahead());
+
+    assert!(policy.answer(&access(&policy, question)).goes_ahead());
 
     // A cloud's member asks this too, about the addresses that it has always guarded.
     let image = Image::validate(policy.image()).unwrap();
@@ -225,10 +227,10 @@ fn an_edit_of_a_name_gives_the_same_document_as_a_new_reading() {
     let old = document("", &(rule("old.test") + DNS));
     let new = old.replace("old.test", "new.test");
     let edit = [old.find("old.test").unwrap() as u32, 3, 3];
-    let parser = IncrementalParser::of_document(NAME, old.as_bytes()).unwrap();
+    let parser = IncrementalPolicy::parse(NAME, old.as_bytes(), Defaults::Safe).unwrap();
     let hash = Sha256::digest(&new).into();
     let parser = parser.change(NAME, old.as_bytes(), new.as_bytes(), &[edit], hash);
-    assert_eq!(*parser.unwrap().document(), read(&new));
+    assert_eq!(*parser.unwrap().policy(), read(&new));
 }
 
 #[test]
@@ -283,8 +285,11 @@ fn answers_and_differences_follow_the_rules() {
         });
         let [old, new] = policies
             .each_ref()
-            .map(|it| Compiled::new(read(&it.0)).unwrap());
-        let differs = !host_difference(&old, &new).changes.is_empty();
+            .map(|it| Compiled::of(read(&it.0)).unwrap());
+        let differs = PolicyDifference::between(&old, &new)
+            .changes
+            .iter()
+            .any(|change| matches!(change, PolicyChange::Host(_)));
         assert_eq!(differs, allowed[0] != allowed[1], "{policies:?}");
         changed += usize::from(differs);
         texts.extend(policies.map(|it| it.0));

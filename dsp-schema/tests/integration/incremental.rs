@@ -8,7 +8,7 @@ mod short_form;
 use crate::support::generate::{cases, document, jobs, rule};
 use crate::support::mutate;
 use dsp_schema::input::files::{self, File};
-use dsp_schema::{Document, IncrementalPolicy, NAMESPACE, Policy};
+use dsp_schema::{IncrementalPolicy, NAMESPACE, Policy};
 use fastrand::Rng;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -474,7 +474,7 @@ fn a_group_is_used_as_long_as_one_rule_names_it() {
         (more, true),
     ] {
         assert_eq!(chain.to(next), Read::Partly);
-        let dsp = Document::from(chain.reading.as_ref().unwrap().policy()).dsp;
+        let dsp = chain.reading.as_ref().unwrap().policy();
         assert_eq!((dsp.groups[0].used, dsp.node_groups[0].used), (used, used));
     }
 }

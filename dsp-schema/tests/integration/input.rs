@@ -5,7 +5,7 @@
 use dsp_schema::input::encoding::{decode, encode};
 use dsp_schema::input::files::{File, includes, pack};
 use dsp_schema::text::is_unprintable;
-use dsp_schema::{Dsp, diagnostics, parse, warnings};
+use dsp_schema::{Policy, diagnostics};
 use sha2::{Digest, Sha256};
 
 const CLEAN: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>
@@ -23,8 +23,8 @@ const CLEAN: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>
 ";
 
 /// A document's model, without its locations and its hash.
-fn meaning(bytes: &[u8]) -> Dsp {
-    let mut dsp = parse("policy.xml", bytes).unwrap_or_else(|faults| panic!("{faults}"));
+fn meaning(bytes: &[u8]) -> Policy {
+    let mut dsp = Policy::parse("policy.xml", bytes).unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(dsp.source_sha256, <[u8; 32]>::from(Sha256::digest(bytes)));
     dsp.source_sha256 = [0; 32];
     dsp.contexts
@@ -71,7 +71,7 @@ fn the_encoding_changes_nothing() {
     for bytes in saved() {
         assert_eq!(meaning(&bytes), meaning(CLEAN.as_bytes()));
     }
-    let indented = parse("policy.xml", format!("\n\n{CLEAN}").as_bytes()).unwrap();
+    let indented = Policy::parse("policy.xml", format!("\n\n{CLEAN}").as_bytes()).unwrap();
     assert_eq!(indented.rules[0].line, 5);
 }
 
@@ -110,7 +110,10 @@ fn each_file_has_its_own_encoding() {
         name: name.to_owned(),
         bytes,
     }));
-    let warned = warnings("main.xml", &packed, &parse("main.xml", &packed).unwrap(), 0).unwrap();
+    let warned = Policy::parse("main.xml", &packed)
+        .unwrap()
+        .warnings("main.xml", &packed, 0)
+        .unwrap();
     assert!(
         warned
             .to_string()
@@ -184,7 +187,7 @@ fn ambiguous_input_gets_an_error_that_names_the_cause() {
         (with("send receive", ","), "<grant> is empty"),
         (with(">web<", ">Web<"), "did you mean web?"),
     ] {
-        let faults = parse("policy.xml", &bytes).expect_err(expected);
+        let faults = Policy::parse("policy.xml", &bytes).expect_err(expected);
         assert!(faults.to_string().contains(expected), "{faults}");
     }
 }
@@ -196,7 +199,7 @@ fn diagnostics_escape_what_would_steer_a_terminal() {
         "mode=\"enforcing\"",
         &format!("version_label=\"{hostile}\" mode=\"{hostile}\""),
     );
-    let faults = parse("poli\u{1b}cy.xml", text.as_bytes()).unwrap_err();
+    let faults = Policy::parse("poli\u{1b}cy.xml", text.as_bytes()).unwrap_err();
     let rendered = diagnostics::render(&faults, false);
     assert!(
         !rendered.contains(|c| c != '\n' && is_unprintable(c)),

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Shows which policies cut off a fail-safe port and which do not, and which rule is blamed.
 
+use dsp_schema::Policy;
 use dsp_schema::analysis::{Compiled, CutOff, cut_off};
-use dsp_schema::parse;
 
 /// The current time in these tests: 2026-12-01.
 const NOW: u64 = 1_796_083_200;
@@ -12,7 +12,7 @@ fn policy(mode: &str, rules: &str) -> Compiled {
         "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"{mode}\"><contexts><context ScID=\"10\" name=\"shop\"/></contexts>\
          <nodes><node SnID=\"1\" name=\"gate\"/></nodes><rules>{rules}</rules></DSP>"
     );
-    Compiled::new(parse("policy", text.as_bytes()).unwrap()).unwrap()
+    Compiled::of(Policy::parse("policy", text.as_bytes()).unwrap()).unwrap()
 }
 
 fn cut_off_ports(new: &str, in_force: Option<&str>) -> Vec<CutOff> {

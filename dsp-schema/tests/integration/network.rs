@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of what image version 7 adds: required encryption and the perimeter.
 
-use crate::support::documents::former;
+use crate::support::documents::{decide_alike, former};
 use dsi_engine::image::{flags, header};
 use dsi_engine::{Image, Moment, ScId};
-use dsp_schema::analysis::{ChangeKind, Compiled, Set, difference};
+use dsp_schema::analysis::{ChangeKind, Compiled, PolicyChange, PolicyDifference, Set};
 use dsp_schema::input::files::{File, pack};
-use dsp_schema::{IncrementalParser, NAMESPACE, parse, warnings};
+use dsp_schema::{Defaults, IncrementalPolicy, NAMESPACE, Policy};
 use sha2::{Digest, Sha256};
 
 const PLAIN: &str = "<allow from='web' to='db' tcp='5432'/>";
@@ -77,8 +77,8 @@ fn a_rule_requires_the_tunnel_for_its_zones_whatever_its_conditions() {
 fn a_rule_that_adds_only_encryption_is_not_a_repetition() {
     let repeats = |second| {
         let text = document("", &format!("{PLAIN}{second}"));
-        let dsp = parse("policy.xml", text.as_bytes()).unwrap();
-        warnings("policy.xml", text.as_bytes(), &dsp, 0).is_some()
+        let dsp = Policy::parse("policy.xml", text.as_bytes()).unwrap();
+        dsp.warnings("policy.xml", text.as_bytes(), 0).is_some()
     };
     assert_eq!([repeats(PLAIN), repeats(ENCRYPTED)], [true, false]);
 }
@@ -107,7 +107,7 @@ fn denies_rules_for_outside_and_parts_cannot_require_encryption() {
         ),
         (&long("outside", "grant"), "outside the cluster"),
     ] {
-        let error = parse("policy.xml", document("", rule).as_bytes())
+        let error = Policy::parse("policy.xml", document("", rule).as_bytes())
             .unwrap_err()
             .to_string();
         assert!(error.contains(message), "{rule}: {error}");
@@ -124,7 +124,7 @@ fn denies_rules_for_outside_and_parts_cannot_require_encryption() {
             name: name.into(),
             bytes: text.into(),
         });
-        parse("main.xml", &pack(&files))
+        Policy::parse("main.xml", &pack(&files))
     };
     with_part("").unwrap();
     let error = with_part("encryption='required'").unwrap_err().to_string();
@@ -158,22 +158,25 @@ fn an_image_whose_version_or_flags_do_not_match_is_refused() {
 #[test]
 fn a_difference_lists_the_settings_and_the_zones() {
     let (plain, encrypted) = (compiled("", PLAIN), compiled("", ENCRYPTED));
-    let found = difference(
+    let found = PolicyDifference::between(
         &plain,
         &compiled("encryption='required' perimeter='closed'", PLAIN),
     );
     let settings: Vec<_> = found
-        .settings
+        .changes
         .iter()
-        .map(|it| (it.name, it.after))
+        .filter_map(|change| match change {
+            PolicyChange::Setting(setting) => Some((setting.name, setting.after)),
+            _ => None,
+        })
         .collect();
     assert_eq!(
         settings,
         [("encryption", "required"), ("perimeter", "closed")]
     );
     for (before, after, required) in [(&plain, &encrypted, true), (&encrypted, &plain, false)] {
-        let changes = difference(before, after)
-            .changes
+        let changes = PolicyDifference::between(before, after)
+            .decisions()
             .into_iter()
             .map(|it| it.what);
         let zones = Set::range(10, 11);
@@ -182,7 +185,7 @@ fn a_difference_lists_the_settings_and_the_zones() {
             [ChangeKind::Encryption { zones, required }]
         );
     }
-    assert!(difference(&encrypted, &encrypted).is_empty());
+    assert!(decide_alike(&encrypted, &encrypted));
 }
 
 #[test]
@@ -194,12 +197,15 @@ fn incremental_parsing_keeps_a_rules_encryption() {
     .concat();
     let old = document("", &format!("<rules>{rules}</rules>"));
     let new = format!("{old}\n");
-    let parser = IncrementalParser::new("policy.xml", old.as_bytes()).unwrap();
+    let parser = IncrementalPolicy::parse("policy.xml", old.as_bytes(), Defaults::Safe).unwrap();
     let edits = [[old.len().try_into().unwrap(), 0, 1]];
     let hash = Sha256::digest(&new).into();
     let parser = parser
         .change("policy.xml", old.as_bytes(), new.as_bytes(), &edits, hash)
         .unwrap();
     assert!(parser.was_partial());
-    assert_eq!(*parser.dsp(), parse("policy.xml", new.as_bytes()).unwrap());
+    assert_eq!(
+        *parser.policy(),
+        Policy::parse("policy.xml", new.as_bytes()).unwrap()
+    );
 }

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of `nodes` on a `<workload>`, and of `from_nodes` and `to_nodes`.
 
-use crate::support::documents::{INPUT, NAME, can, document, errors, read, warnings, with_parts};
+use crate::support::documents::{
+    INPUT, NAME, can, decide_alike, document, errors, read, verdict, warnings, with_parts,
+};
 use crate::support::xmllint;
 use dsi_engine::container::{Container, Placement};
 use dsi_engine::{Image, ScId, SnId};
-use dsp_schema::analysis::{ChangeKind, Compiled, difference, identities, protocol_difference};
-use dsp_schema::{IncrementalParser, parse};
+use dsp_schema::analysis::{ChangeKind, Compiled, PolicyChange, PolicyDifference, identities};
+use dsp_schema::{Defaults, IncrementalPolicy};
 use fastrand::Rng;
 use sha2::{Digest, Sha256};
 
@@ -14,7 +16,7 @@ const GROUPS: &str =
     "<nodes><node name='alpha' SnID='1'/><group name='test'>50-59 70</group></nodes>";
 
 fn compiled(rules: &str) -> Compiled {
-    Compiled::new(read(document("", &format!("{GROUPS}{rules}")))).unwrap()
+    Compiled::of(read(document("", &format!("{GROUPS}{rules}")))).unwrap()
 }
 
 fn image(rules: &str) -> Vec<u8> {
@@ -72,7 +74,7 @@ fn lists_of_nodes_decide_as_the_long_form_does() {
     for _ in 0..150 {
         let rules = short_and_long(&mut rng);
         let [short, long] = rules.each_ref().map(|it| compiled(it));
-        assert!(difference(&short, &long).is_empty(), "{rules:?}");
+        assert!(decide_alike(&short, &long), "{rules:?}");
         // A comparison skips equal claims, so ask the engine too.
         for _ in 0..20 {
             let [from, to] = [0; 2].map(|_| [1, 2, 3, 4, 5, 6, 65535][rng.usize(..7)]);
@@ -86,10 +88,7 @@ fn lists_of_nodes_decide_as_the_long_form_does() {
                 ends[rng.usize(..3)],
                 rng.u16(80..83)
             );
-            let [is, should] = [&short, &long].map(|policy| {
-                let (questions, when) = policy.questions("", &text).unwrap();
-                policy.answer_at(&questions[0], &when).verdict()
-            });
+            let [is, should] = [&short, &long].map(|policy| verdict(policy, &text));
             assert_eq!(is, should, "{text} {rules:?}");
         }
     }
@@ -101,7 +100,7 @@ fn names_groups_and_ranges_limit_every_kind_of_traffic() {
                  <allow from='c' to='outside' protocols='gre'/><deny from='c' to='192.0.2.9' from_nodes='test'/>";
     let source = document("", &format!("{GROUPS}{rules}"));
     assert_eq!(xmllint::verdicts(&[source.as_bytes()]), [true]);
-    assert!(parse(NAME, source.as_bytes()).is_err());
+
     for (question, verdict) in [
         ("a@alpha network:send b@500 port 53", "allowed"),
         ("b@500 reply a@alpha from port 53", "allowed"),
@@ -118,10 +117,11 @@ fn names_groups_and_ranges_limit_every_kind_of_traffic() {
         assert_eq!(can(&source, question), verdict, "{question}");
     }
     let other = compiled(&rules.replace("from_nodes='test'", "from_nodes='alpha'"));
-    assert_eq!(
-        protocol_difference(&compiled(rules), &other).changes.len(),
-        2
-    );
+    let changes = PolicyDifference::between(&compiled(rules), &other).changes;
+    let of_protocols = changes
+        .iter()
+        .filter(|change| matches!(change, PolicyChange::Protocol(_)));
+    assert_eq!(of_protocols.count(), 2);
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn a_selector_with_nodes_applies_only_there_and_overrides_its_twin() {
 #[test]
 fn a_comparison_names_the_nodes_on_which_processes_move() {
     let after = SELECTORS.replacen("nodes='test'", "nodes='test alpha'", 1);
-    let changes = difference(&compiled(SELECTORS), &compiled(&after)).changes;
+    let changes = PolicyDifference::between(&compiled(SELECTORS), &compiled(&after)).decisions();
     let expected = ChangeKind::Workload {
         path: None,
         jobs: vec!["unit shop.service, on node alpha".to_owned()],
@@ -374,7 +374,7 @@ fn the_incremental_parser_keeps_the_nodes() {
     };
     let [old, new] = [80, 81].map(source);
     let at = old.find("80<").unwrap();
-    let parser = IncrementalParser::of_document(NAME, old.as_bytes()).unwrap();
+    let parser = IncrementalPolicy::parse(NAME, old.as_bytes(), Defaults::Safe).unwrap();
     let hash = Sha256::digest(&new).into();
     let parser = parser.change(
         NAME,
@@ -383,5 +383,5 @@ fn the_incremental_parser_keeps_the_nodes() {
         &[[at as u32, 2, 2]],
         hash,
     );
-    assert_eq!(*parser.unwrap().document(), read(&new));
+    assert_eq!(*parser.unwrap().policy(), read(&new));
 }

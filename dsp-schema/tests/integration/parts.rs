@@ -3,9 +3,10 @@
 //! name their file. Adding, removing or reordering files gives another policy. Each refused case is paired with an
 //! accepted one.
 
+use crate::support::documents::{access, verdict};
 use dsp_schema::analysis::{Compiled, Verdict};
 use dsp_schema::input::files::{File, pack};
-use dsp_schema::{Diagnostics, Names, diagnostics, parse};
+use dsp_schema::{Diagnostics, Policy, diagnostics};
 
 const MAIN: &str = "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\">\n\
     <includes><include href=\"a.xml\" contexts=\"10-19\"/><include href=\"parts/b.xml\" contexts=\"bee 21\" reach=\"outside\"/></includes>\n\
@@ -38,7 +39,7 @@ fn packed(main: &str, a: &str, b: &str) -> Vec<u8> {
 
 fn policy(main: &str, a_rules: &str, b_rules: &str) -> Result<Compiled, Diagnostics> {
     let bytes = packed(&MAIN.replace("RULES", main), &a(a_rules), &part(b_rules));
-    parse("dir/main.xml", &bytes).map(|dsp| Compiled::new(dsp).unwrap())
+    Policy::parse("dir/main.xml", &bytes).map(|dsp| Compiled::of(dsp).unwrap())
 }
 
 fn accepted(main: &str, a: &str, b: &str) -> Compiled {
@@ -46,15 +47,8 @@ fn accepted(main: &str, a: &str, b: &str) -> Compiled {
 }
 
 #[track_caller]
-fn asks(policy: &Compiled, question: &str, verdict: Verdict) {
-    let (questions, _) = policy
-        .questions("question", question)
-        .unwrap_or_else(|faults| panic!("{faults}"));
-    assert_eq!(
-        policy.answer(&questions[0]).verdict(),
-        verdict,
-        "{question}"
-    );
+fn asks(policy: &Compiled, question: &str, expected: Verdict) {
+    assert_eq!(verdict(policy, question), expected, "{question}");
 }
 
 /// Asserts that B's rules have exactly one error with this code, and returns the rendered error.
@@ -63,7 +57,7 @@ fn refused(b: &str, code: &str) -> String {
     let faults = policy("", "", b)
         .err()
         .unwrap_or_else(|| panic!("accepted: {b}"));
-    let codes: Vec<_> = faults.iter().map(|fault| fault.kind.code()).collect();
+    let codes: Vec<_> = faults.reports().map(|fault| fault.code).collect();
     assert_eq!(codes, [code], "{faults}");
     let rendered = diagnostics::render(&faults, false);
     assert!(rendered.contains("dir/parts/b.xml:2:"), "{rendered}");
@@ -96,7 +90,7 @@ fn a_part_decides_about_its_own_zones() {
     asks(&policy, "bee@7 network:connect bee@3", Verdict::Allowed);
     asks(&policy, "bee@7 network:connect bee@4", Verdict::Denied);
     asks(&policy, "outside connect bee port 443", Verdict::Allowed);
-    let names = Names::of(policy.document());
+    let names = policy.model().names();
     assert_eq!(
         names.explain_rule(1),
         "network_permission, parts/b.xml line 2"
@@ -130,8 +124,7 @@ fn conditional_grants_match_equal_conditions_or_unconditional_grants() {
         ("execution", Verdict::Denied),
     ] {
         let question = format!("{question} phase {phase}");
-        let (questions, when) = policy.questions("question", &question).unwrap();
-        assert_eq!(policy.answer_at(&questions[0], &when).verdict(), verdict);
+        asks(&policy, &question, verdict);
     }
 }
 
@@ -196,8 +189,8 @@ fn what_passes_between_parts_is_granted_by_both_or_by_the_main_document() {
         )
         .replace("RULES", "");
     let b = part(&(network("bee", "both", "<grant>connect</grant>") + &all));
-    let policy = Compiled::new(
-        parse("main.xml", &packed(&main, &a(""), &b)).unwrap_or_else(|f| panic!("{f}")),
+    let policy = Compiled::of(
+        Policy::parse("main.xml", &packed(&main, &a(""), &b)).unwrap_or_else(|f| panic!("{f}")),
     )
     .unwrap();
     asks(&policy, "bee network:connect bee", Verdict::Allowed);
@@ -211,7 +204,7 @@ fn what_parts_agree_on_is_counted_once_for_each_rule() {
     let side = |count: usize| network("bee", "ay", "<grant>connect</grant>").repeat(count);
     let main = MAIN.replace("RULES", "");
     let same = packed(&main, &a(&side(2000)), &part(&side(2000)));
-    parse("main.xml", &same).unwrap_or_else(|faults| panic!("{faults}"));
+    Policy::parse("main.xml", &same).unwrap_or_else(|faults| panic!("{faults}"));
     let few = accepted("", &side(20), &side(20));
     asks(&few, "bee network:connect ay", Verdict::Allowed);
     // If the two parts' rules name different nodes, each matching pair of rules has its own image entries. Too many
@@ -225,7 +218,7 @@ fn what_parts_agree_on_is_counted_once_for_each_rule() {
     };
     accepted("", &on("source", 30), &on("target", 30));
     let faults = policy("", &on("source", 2000), &on("target", 2000)).unwrap_err();
-    let codes: Vec<_> = faults.iter().map(|fault| fault.kind.code()).collect();
+    let codes: Vec<_> = faults.reports().map(|fault| fault.code).collect();
     assert_eq!(codes, ["too-many-entries"]);
 }
 
@@ -249,7 +242,7 @@ fn a_deny_of_either_holds_without_consent_and_is_no_contradiction_between_files(
         Verdict::Allowed,
     );
     let faults = policy("", "", &format!("{grant}{deny}")).unwrap_err();
-    assert_eq!(faults.iter().next().unwrap().kind.code(), "grant-and-deny");
+    assert_eq!(faults.reports().next().unwrap().code, "grant-and-deny");
     // A rule's `id` need only be unique within its file.
     let named = |rule: &str| {
         rule.replace(
@@ -342,7 +335,7 @@ fn a_part_declares_its_own_zones_only() {
             "<rules>",
             &format!("<contexts>{contexts}</contexts><rules>"),
         );
-        parse("main.xml", &packed(&MAIN.replace("RULES", ""), &a(""), &b))
+        Policy::parse("main.xml", &packed(&MAIN.replace("RULES", ""), &a(""), &b))
     };
     declares("<context ScID=\"21\" name=\"more\"/><group name=\"bees\">more bee</group>").unwrap();
     for (contexts, code) in [
@@ -354,7 +347,7 @@ fn a_part_declares_its_own_zones_only() {
         ("<context ScID=\"21\" name=\"ay\"/>", "redeclared"),
     ] {
         let faults = declares(contexts).unwrap_err();
-        let codes: Vec<_> = faults.iter().map(|fault| fault.kind.code()).collect();
+        let codes: Vec<_> = faults.reports().map(|fault| fault.code).collect();
         assert_eq!(codes, [code], "{faults}");
         assert!(faults.to_string().starts_with("parts/b.xml:2:"), "{faults}");
     }
@@ -364,7 +357,7 @@ fn a_part_declares_its_own_zones_only() {
 fn a_zone_is_delegated_once_and_only_by_the_main_document() {
     let given = |contexts: &str| {
         let main = MAIN.replace("bee 21", contexts).replace("RULES", "");
-        parse("main.xml", &packed(&main, &a(""), &part("")))
+        Policy::parse("main.xml", &packed(&main, &a(""), &part("")))
     };
     for fine in ["20", "bee", "20-40 50", "main"] {
         given(fine).unwrap_or_else(|faults| panic!("{faults}"));
@@ -382,7 +375,7 @@ fn a_zone_is_delegated_once_and_only_by_the_main_document() {
     ] {
         let faults = given(contexts).unwrap_err();
         assert!(
-            faults.iter().any(|fault| fault.kind.code() == code),
+            faults.reports().any(|fault| fault.code == code),
             "{contexts}: {faults}"
         );
         assert!(faults.to_string().starts_with("main.xml:2:"), "{faults}");
@@ -402,9 +395,9 @@ fn no_part_chooses_what_a_group_of_the_main_document_gives() {
             )
             .replace("RULES", "");
         let a = a("").replace("<group", &format!("{of_a}<group"));
-        let parsed = parse("main.xml", &packed(&main, &a, &part("")));
+        let parsed = Policy::parse("main.xml", &packed(&main, &a, &part("")));
         parsed.map_err(|faults| {
-            let codes: Vec<_> = faults.iter().map(|fault| fault.kind.code()).collect();
+            let codes: Vec<_> = faults.reports().map(|fault| fault.code).collect();
             codes.join(" ")
         })
     };
@@ -446,10 +439,10 @@ fn the_files_are_those_that_the_document_includes() {
         file("a.xml", &a("")),
         file("parts/b.xml", &part("")),
     ];
-    let policy = parse("main.xml", &pack(&all)).unwrap();
+    let policy = Policy::parse("main.xml", &pack(&all)).unwrap();
     let code = |files: &[File]| {
-        let faults = parse("main.xml", &pack(files)).unwrap_err();
-        let codes: Vec<_> = faults.iter().map(|fault| fault.kind.code()).collect();
+        let faults = Policy::parse("main.xml", &pack(files)).unwrap_err();
+        let codes: Vec<_> = faults.reports().map(|fault| fault.code).collect();
         (codes.join(" "), faults.to_string())
     };
     let [one, two, three] = all.clone();
@@ -498,14 +491,18 @@ fn the_files_are_those_that_the_document_includes() {
     let with = |n: usize| {
         let mut files = all.clone();
         files[n].bytes.push(b' ');
-        parse("main.xml", &pack(&files)).unwrap().source_sha256
+        Policy::parse("main.xml", &pack(&files))
+            .unwrap()
+            .source_sha256
     };
     let hashes = [policy.source_sha256, with(0), with(1), with(2)];
     for (n, hash) in hashes.iter().enumerate() {
         assert!(!hashes[..n].contains(hash));
     }
     assert_eq!(
-        parse("elsewhere.xml", &pack(&all)).unwrap().source_sha256,
+        Policy::parse("elsewhere.xml", &pack(&all))
+            .unwrap()
+            .source_sha256,
         policy.source_sha256
     );
 }
@@ -525,14 +522,14 @@ fn the_name_of_an_include_covers_all_its_delegated_zones() {
     for (zones, verdict) in [("a-zones", Verdict::Denied), ("ays", Verdict::Allowed)] {
         let main = named.replace("RULES", &hosting(zones));
         let bytes = packed(&main, &rogue(&a("")), &part(""));
-        let dsp = parse("dir/main.xml", &bytes).unwrap_or_else(|faults| panic!("{faults}"));
-        let policy = Compiled::new(dsp).unwrap();
+        let dsp = Policy::parse("dir/main.xml", &bytes).unwrap_or_else(|faults| panic!("{faults}"));
+        let policy = Compiled::of(dsp).unwrap();
         asks(&policy, "2 host rogue", verdict);
         asks(&policy, "1 host rogue", Verdict::Allowed);
         asks(&policy, "2 host ay", Verdict::Denied);
         assert!(
             policy
-                .document()
+                .model()
                 .groups
                 .iter()
                 .any(|group| group.name == "a-zones")
@@ -548,9 +545,9 @@ fn the_name_of_an_include_covers_all_its_delegated_zones() {
             "contexts=\"10-19\"",
             &format!("contexts=\"10-19\" name=\"{name}\""),
         );
-        let faults = parse("dir/main.xml", &packed(&main, &a(""), &part(""))).err();
+        let faults = Policy::parse("dir/main.xml", &packed(&main, &a(""), &part(""))).err();
         let faults = faults.unwrap_or_else(|| panic!("accepted: {name}"));
-        let codes: Vec<_> = faults.iter().map(|fault| fault.kind.code()).collect();
+        let codes: Vec<_> = faults.reports().map(|fault| fault.code).collect();
         assert_eq!(codes, [code], "{faults}");
     }
 }
@@ -567,8 +564,8 @@ fn the_example_of_three_operators_says_what_it_means_to() {
         dsp_schema::input::files::includes(&files[0].bytes),
         names[1..]
     );
-    let dsp = parse("main.xml", &pack(&files)).unwrap_or_else(|faults| panic!("{faults}"));
-    let policy = Compiled::new(dsp).unwrap();
+    let dsp = Policy::parse("main.xml", &pack(&files)).unwrap_or_else(|faults| panic!("{faults}"));
+    let policy = Compiled::of(dsp).unwrap();
     for (question, verdict) in [
         ("phonemania@5 network:send ringbell@5", Verdict::Allowed),
         ("phonemania@80 network:send ringbell@5", Verdict::Denied),
@@ -600,10 +597,10 @@ fn the_example_of_three_operators_says_what_it_means_to() {
 fn what_is_proposed_goes_to_the_main_document_of_several_files() {
     let main = MAIN.replace("RULES", "");
     let source = packed(&main, &a(""), &part(""));
-    let policy = Compiled::new(parse("main.xml", &source).unwrap()).unwrap();
+    let policy = Compiled::of(Policy::parse("main.xml", &source).unwrap()).unwrap();
     let question = "bee network:connect ay";
     asks(&policy, question, Verdict::Denied);
-    let questions = policy.questions("question", question).unwrap().0;
+    let questions = [access(&policy, question)];
     let proposal = policy
         .propose(&source, &questions)
         .unwrap_or_else(|error| panic!("{error}"));

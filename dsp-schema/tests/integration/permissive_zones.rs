@@ -6,7 +6,7 @@ use dsi_engine::outside::Address;
 use dsi_engine::{
     Decision, Image, Peer, Policy, ProcessPermission, Reason, Remote, ScId, SnId, SystemPermission,
 };
-use dsp_schema::analysis::{ChangeKind, Compiled, Outcome, difference};
+use dsp_schema::analysis::{ChangeKind, Compiled, Outcome, PolicyDifference};
 
 const ZONES: &str =
     "<zone name='p' ScID='40' mode='permissive'/><zone name='q' ScID='50' mode='permissive'/>";
@@ -110,8 +110,10 @@ fn a_logged_denial_does_not_hide_an_enforced_one() {
 #[test]
 fn a_comparison_shows_what_a_removed_deny_opens() {
     let [old, new] = ["<deny from='a p' to='outside' tcp='25'/>", ""]
-        .map(|rules| Compiled::new(read(document("", &format!("{ZONES}{rules}")))).unwrap());
-    let changes = difference(&old, &new).changes.into_iter();
+        .map(|rules| Compiled::of(read(document("", &format!("{ZONES}{rules}")))).unwrap());
+    let changes = PolicyDifference::between(&old, &new)
+        .decisions()
+        .into_iter();
     let opened = changes.map(|it| match it.what {
         ChangeKind::Permission {
             access,
@@ -131,7 +133,7 @@ fn a_comparison_shows_what_a_removed_deny_opens() {
 fn only_a_permissive_zone_needs_the_newest_image() {
     let format = |mode| {
         let source = document("", &format!("<zone name='p' ScID='40' mode='{mode}'/>"));
-        assert!(dsp_schema::parse(NAME, source.as_bytes()).is_err());
+
         let policy = crate::support::documents::former(source);
         let image = Image::validate(policy.image()).unwrap();
         (image.meta().format(), image.permissive_zones().count())

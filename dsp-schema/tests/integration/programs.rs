@@ -4,10 +4,10 @@
 use dsi_engine::image::{DESCRIPTOR_LEN, HEADER_LEN, ProgramEntry, header};
 use dsi_engine::{Image, ProgramRule, ScId};
 use dsp_schema::analysis::Compiled;
-use dsp_schema::compile::image::{Contents, Extensions};
+use dsp_schema::compile::image::Draft;
 use dsp_schema::input::files::{File, pack};
-use dsp_schema::model::ProgramDigest;
-use dsp_schema::{IncrementalParser, NAMESPACE, parse, warnings};
+use dsp_schema::policy::ProgramDigest;
+use dsp_schema::{Defaults, IncrementalPolicy, NAMESPACE, Policy};
 use sha2::{Digest, Sha256};
 
 /// Digests that differ only in their last bytes.
@@ -30,7 +30,7 @@ fn zone(children: &str) -> String {
 }
 
 fn compiled(children: &str) -> Compiled {
-    Compiled::new(parse("policy.xml", document(children).as_bytes()).unwrap()).unwrap()
+    Compiled::of(Policy::parse("policy.xml", document(children).as_bytes()).unwrap()).unwrap()
 }
 
 #[test]
@@ -82,8 +82,8 @@ fn a_zone_can_pin_thousands_of_similar_digests() {
 #[test]
 fn errors_name_the_mistake() {
     let valid = document(&zone(&(pin(1) + &pin(2))));
-    let dsp = parse("policy.xml", valid.as_bytes()).unwrap();
-    assert!(warnings("policy.xml", valid.as_bytes(), &dsp, 0).is_none());
+    let dsp = Policy::parse("policy.xml", valid.as_bytes()).unwrap();
+    assert!(dsp.warnings("policy.xml", valid.as_bytes(), 0).is_none());
     for (children, expected) in [
         (zone("<program sha256='abc'/>"), "this one has 3"),
         (zone("<program sha256=''/>"), "this one has 0"),
@@ -100,7 +100,7 @@ fn errors_name_the_mistake() {
         (zone("") + &pin(1), "<program>"),
         (zone("").replace("ScID", "programs='singed' ScID"), "signed"),
     ] {
-        let error = parse("policy.xml", document(&children).as_bytes()).unwrap_err();
+        let error = Policy::parse("policy.xml", document(&children).as_bytes()).unwrap_err();
         assert!(error.to_string().contains(expected), "{expected}: {error}");
     }
 }
@@ -115,7 +115,7 @@ fn a_part_restricts_its_own_zones() {
         name: name.into(),
         bytes: text.into(),
     });
-    let compiled = Compiled::new(parse("main.xml", &pack(&files)).unwrap()).unwrap();
+    let compiled = Compiled::of(Policy::parse("main.xml", &pack(&files)).unwrap()).unwrap();
     let policy = compiled.policy();
     assert!(policy.is_pinned(ScId(10), &digest(1)));
     assert_eq!(policy.programs(ScId(10)).map(|it| it.rule), Some(2));
@@ -131,12 +131,16 @@ fn incremental_parsing_follows_a_new_pin() {
         let new = format!("{}{added}{}", &old[..at], &old[at..]);
         let edits = [[at, 0, added.len()].map(|len| len.try_into().unwrap())];
         let hash = Sha256::digest(&new).into();
-        let parser = IncrementalParser::new("policy.xml", old.as_bytes()).unwrap();
+        let parser =
+            IncrementalPolicy::parse("policy.xml", old.as_bytes(), Defaults::Safe).unwrap();
         let changed = parser.change("policy.xml", old.as_bytes(), new.as_bytes(), &edits, hash);
         assert_eq!(changed.is_ok(), is_valid);
         if let Ok(parser) = changed {
             assert!(parser.was_partial());
-            assert_eq!(*parser.dsp(), parse("policy.xml", new.as_bytes()).unwrap());
+            assert_eq!(
+                *parser.policy(),
+                Policy::parse("policy.xml", new.as_bytes()).unwrap()
+            );
         }
     }
 }
@@ -151,16 +155,14 @@ fn entry(zone: u32, role: u32, sha256: [u8; 32], rule: u32) -> ProgramEntry {
 }
 
 fn image(programs: &[ProgramEntry]) -> Vec<u8> {
-    let contents = Contents {
+    let contents = Draft {
         version: 1,
         rules: 3,
-        ..Contents::default()
-    };
-    let extensions = Extensions {
+
         programs: programs.to_vec(),
-        ..Extensions::default()
+        ..Draft::default()
     };
-    contents.write_with(&extensions).unwrap()
+    contents.write().unwrap()
 }
 
 #[test]

@@ -12,7 +12,7 @@ use dsi_engine::{
     SocketPermission, SystemPermission,
 };
 use dsp_schema::analysis::{AccessRequest, Compiled, Operation, Outcome, Point, Set};
-use dsp_schema::{CompileInput, NAMESPACE, compile, diagnostics, parse};
+use dsp_schema::{CompileInput, NAMESPACE, Policy, diagnostics};
 use proptest::prelude::*;
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -32,12 +32,12 @@ proptest! {
     #[test]
     fn every_document_compiles_to_an_image_that_validates(rules in proptest::collection::vec(rule(false), 0..30)) {
         let text = document(&rules);
-        let dsp = parse("policy.xml", text.as_bytes()).map_err(|faults| TestCaseError::fail(faults.to_string()))?;
+        let dsp = Policy::parse("policy.xml", text.as_bytes()).map_err(|faults| TestCaseError::fail(faults.to_string()))?;
         prop_assert_eq!(dsp.rules.len(), rules.len());
-        let bytes = compile(&dsp, &INPUT).unwrap();
+        let bytes = dsp.compile(&INPUT).unwrap();
         let image = Image::validate(&bytes).unwrap();
         prop_assert_eq!(image.meta().rules() as usize, rules.len());
-        prop_assert_eq!(&bytes, &compile(&parse("other", text.as_bytes()).unwrap(), &INPUT).unwrap());
+        prop_assert_eq!(&bytes, &Policy::parse("other", text.as_bytes()).unwrap().compile(&INPUT).unwrap());
     }
 
     #[test]
@@ -46,7 +46,7 @@ proptest! {
         let text = document(&[format!(
             "<socket_label><protocol>tcp</protocol><port>{first}-{last}</port><new_ScID>10</new_ScID></socket_label>"
         )]);
-        let bytes = compile(&parse("policy.xml", text.as_bytes()).unwrap(), &INPUT).unwrap();
+        let bytes = Policy::parse("policy.xml", text.as_bytes()).unwrap().compile(&INPUT).unwrap();
         let image = Image::validate(&bytes).unwrap();
         prop_assert!(image.entries::<SocketLabelEntry>().count() <= 30);
         for port in [asked, first, last, first.wrapping_sub(1), last.wrapping_add(1)] {
@@ -67,10 +67,10 @@ proptest! {
         let end = (start + len).min(text.len());
         text.splice(start..end, put.chars());
         let text: String = text.into_iter().collect();
-        match parse("policy.xml", text.as_bytes()) {
-            Ok(dsp) => drop(Image::validate(&compile(&dsp, &INPUT).unwrap()).unwrap()),
+        match Policy::parse("policy.xml", text.as_bytes()) {
+            Ok(dsp) => drop(Image::validate(&dsp.compile(&INPUT).unwrap()).unwrap()),
             Err(faults) => {
-                prop_assert!(faults.iter().count() > 0);
+                prop_assert!(faults.reports().count() > 0);
                 prop_assert!(diagnostics::render(&faults, true).contains("policy.xml"));
                 prop_assert!(faults.to_string().starts_with("policy.xml:"));
                 prop_assert!(serde_json::to_string(&faults).is_ok());
@@ -80,7 +80,7 @@ proptest! {
 
     #[test]
     fn any_bytes_give_errors(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let faults = parse("policy.xml", &bytes).unwrap_err();
+        let faults = Policy::parse("policy.xml", &bytes).unwrap_err();
         prop_assert!(diagnostics::render(&faults, false).contains("policy.xml"));
     }
 }
@@ -207,9 +207,9 @@ proptest! {
         if allow {
             text = text.replacen("mode=", "default=\"allow\" mode=", 1);
         }
-        let dsp = parse("policy.xml", text.as_bytes()).map_err(|faults| TestCaseError::fail(faults.to_string()))?;
-        let policy = Compiled::new(dsp).unwrap();
-        let (document, image) = (policy.document(), policy.policy());
+        let dsp = Policy::parse("policy.xml", text.as_bytes()).map_err(|faults| TestCaseError::fail(faults.to_string()))?;
+        let policy = Compiled::of(dsp).unwrap();
+        let (document, image) = (policy.model(), policy.policy());
         let mut asker = Asker(fastrand::Rng::with_seed(seed));
         for _ in 0..QUESTIONS {
             // Most queries are about permissions, as most rules are.
@@ -265,8 +265,8 @@ proptest! {
         if allow {
             text = text.replacen("mode=", "default=\"allow\" mode=", 1);
         }
-        let dsp = parse("policy.xml", text.as_bytes()).map_err(|faults| TestCaseError::fail(faults.to_string()))?;
-        let policy = Compiled::new(dsp).unwrap();
+        let dsp = Policy::parse("policy.xml", text.as_bytes()).map_err(|faults| TestCaseError::fail(faults.to_string()))?;
+        let policy = Compiled::of(dsp).unwrap();
         let mut asker = Asker(fastrand::Rng::with_seed(seed));
         for _ in 0..QUESTIONS {
             let (process, program) = (asker.scid(false), asker.scid(false));
@@ -278,7 +278,7 @@ proptest! {
             let transition = policy.policy().transition_of(&who, process, program);
             prop_assert_eq!(
                 transition.decision.permit.then_some(transition.scid),
-                naive::becomes_of(policy.document(), &job, process, program),
+                naive::becomes_of(policy.model(), &job, process, program),
                 "{:?}: {:?} executes {:?}", job, process, program
             );
         }
@@ -300,11 +300,10 @@ fn a_default_of_allow_permits_what_no_rule_names_and_an_empty_rule_denies_all() 
         snid: node,
     };
     for (default, permit) in [("allow", true), ("deny", false)] {
-        let bytes = compile(
-            &parse("policy.xml", text(default).as_bytes()).unwrap(),
-            &INPUT,
-        )
-        .unwrap();
+        let bytes = Policy::parse("policy.xml", text(default).as_bytes())
+            .unwrap()
+            .compile(&INPUT)
+            .unwrap();
         let image = Image::validate(&bytes).unwrap();
         let policy = image.policy();
         for permission in SocketPermission::ALL {
@@ -356,7 +355,10 @@ fn a_rule_of_a_node_holds_on_that_node_only() {
             .into(),
         "<hosting><SnID>munster</SnID><ScID>20</ScID></hosting>".into(),
     ]);
-    let bytes = compile(&parse("policy.xml", text.as_bytes()).unwrap(), &INPUT).unwrap();
+    let bytes = Policy::parse("policy.xml", text.as_bytes())
+        .unwrap()
+        .compile(&INPUT)
+        .unwrap();
     let image = Image::validate(&bytes).unwrap();
     let policy = image.policy();
     let node = |snid| SnId::node(snid).unwrap();
@@ -420,8 +422,8 @@ fn tens_of_thousands_of_rules_are_no_special_case() {
         .unwrap();
     }
     text += "</rules></DSP>";
-    let dsp = parse("large.xml", text.as_bytes()).unwrap();
-    let bytes = compile(&dsp, &INPUT).unwrap();
+    let dsp = Policy::parse("large.xml", text.as_bytes()).unwrap();
+    let bytes = dsp.compile(&INPUT).unwrap();
     assert!(bytes.len() <= 24 * dsp.rules.len() + 512);
     let image = Image::validate(&bytes).unwrap();
     let peer = |scid| Peer {

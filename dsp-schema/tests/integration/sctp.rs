@@ -1,16 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of the attribute `sctp`: errors, warnings, consent and the image. `protocols::model` has its decisions.
 
-use crate::support::documents::{INPUT, NAME, document, former, places, with_parts};
+use crate::support::documents::{INPUT, NAME, document, former, places, read, verdict, with_parts};
 use crate::support::xmllint;
 use dsi_engine::{Peer, Remote, ScId, SnId, outside::Address};
-use dsp_schema::analysis::{Compiled, Topic};
-use dsp_schema::{Document, IncrementalPolicy, Policy};
+use dsp_schema::analysis::Compiled;
+use dsp_schema::{IncrementalPolicy, Policy};
 use sha2::{Digest, Sha256};
-
-fn read(source: impl AsRef<[u8]>) -> Policy {
-    Policy::parse(NAME, source.as_ref()).unwrap_or_else(|faults| panic!("{faults}"))
-}
 
 fn compiled(source: impl AsRef<[u8]>) -> Compiled {
     Compiled::of(read(source)).unwrap()
@@ -25,13 +21,7 @@ fn review(source: impl AsRef<[u8]>) -> String {
 }
 
 fn can(policy: &Compiled, text: &str) -> &'static str {
-    let query = policy.queries("", text).unwrap().remove(0);
-    let answer = match query.topic() {
-        Topic::Association(it) => policy.answer_association(it, query.when(), query.within()),
-        Topic::Access(it) => policy.answer_within(it, query.when(), query.within()),
-        other => panic!("{other:?}"),
-    };
-    answer.verdict().name()
+    verdict(policy, text).name()
 }
 
 #[test]
@@ -75,10 +65,6 @@ fn errors_and_warnings_are_those_of_tcp() {
     assert_eq!(
         xmllint::verdicts(&[valid.as_bytes(), empty.as_bytes()]),
         [true, false]
-    );
-    assert!(
-        Document::parse(NAME, valid.as_bytes()).is_err(),
-        "a Document cannot hold it"
     );
 }
 
@@ -175,15 +161,6 @@ fn permissive_zones_pass_only_once_one_of_them_has_a_grant() {
         &format!("{grant}<deny from='p' to='q' sctp='3868'/>"),
         50
     ));
-}
-
-#[test]
-fn a_released_model_does_not_widen_the_rule() {
-    let released = Document::from(&read(document("", "<allow from='a' to='b' sctp='3868'/>")));
-    assert_eq!(
-        can(&Compiled::new(released).unwrap(), "a network:connect b"),
-        "denied"
-    );
 }
 
 #[test]

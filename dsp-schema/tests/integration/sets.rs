@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of `<addresses>` and `<ports>`.
 
-use crate::support::documents::{INPUT, NAME, can, document, errors, read, warnings, with_parts};
+use crate::support::documents::{
+    INPUT, NAME, can, decide_alike, document, errors, read, warnings, with_parts,
+};
 use crate::support::xmllint;
-use dsp_schema::analysis::{Compiled, difference};
-use dsp_schema::{Document, IncrementalParser, parse};
+use dsp_schema::analysis::{Compiled, PolicyDifference};
+use dsp_schema::{Defaults, IncrementalPolicy, Policy};
 use fastrand::Rng;
 use sha2::{Digest, Sha256};
 
@@ -92,14 +94,17 @@ fn with_and_without_sets(rng: &mut Rng) -> [String; 2] {
 
 #[test]
 fn a_set_decides_as_its_members_do() {
-    let nothing = Compiled::new(read(document("", ""))).unwrap();
+    let nothing = Compiled::of(read(document("", ""))).unwrap();
     let (mut texts, mut with_effect) = (Vec::new(), 0);
     for seed in 0..150 {
         let [named, plain] = with_and_without_sets(&mut Rng::with_seed(seed));
-        let [a, b] = [&named, &plain].map(|text| Compiled::new(read(text)).unwrap());
-        let found = difference(&a, &b);
-        assert!(found.is_empty(), "seed {seed}: {found:?}\n{named}");
-        with_effect += usize::from(!difference(&nothing, &a).is_empty());
+        let [a, b] = [&named, &plain].map(|text| Compiled::of(read(text)).unwrap());
+        let found = PolicyDifference::between(&a, &b);
+        assert!(
+            found == PolicyDifference::default(),
+            "seed {seed}: {found:?}\n{named}"
+        );
+        with_effect += usize::from(!decide_alike(&nothing, &a));
         texts.push(named);
     }
     assert!(with_effect > 100, "{with_effect}");
@@ -136,14 +141,13 @@ fn questions_take_the_names() {
     ] {
         assert_eq!(can(&source, question), verdict, "{question}");
     }
-    let policy = Compiled::new(read(&source)).unwrap();
+    let policy = Compiled::of(read(&source)).unwrap();
     let file = b"allow a network:send b\nallow outside:office network:connect a port web";
-    let found = policy.all_expectations("", file).unwrap();
-    assert_eq!(Vec::from_iter(found.within.keys()), [&2]);
-    assert!(
-        policy.expectations("", file).is_err(),
-        "an Expectation cannot hold a set"
-    );
+    let found = policy.expected_answers("", file).unwrap();
+    let narrowed = found
+        .iter()
+        .filter(|expected| !expected.query.within.is_any());
+    assert_eq!(Vec::from_iter(narrowed.map(|expected| expected.line)), [2]);
 }
 
 #[test]
@@ -203,7 +207,7 @@ fn mistakes_get_one_error_with_a_fix() {
     ] {
         let source = document("", &format!("{SETS}\n{rules}"));
         assert_eq!(errors(&source), format!("{code}@3"), "{rules}");
-        let faults = Document::parse(NAME, source.as_bytes()).unwrap_err();
+        let faults = Policy::parse(NAME, source.as_bytes()).unwrap_err();
         assert!(
             faults.reports().all(|it| it.help.contains(help)),
             "{faults}"
@@ -212,10 +216,6 @@ fn mistakes_get_one_error_with_a_fix() {
     assert_eq!(
         errors(document("", "<allow from='a' to='b' tcp='http'/>")),
         "bad-port@2"
-    );
-    assert!(
-        parse(NAME, document("", SETS).as_bytes()).is_err(),
-        "a Dsp cannot hold them"
     );
 }
 
@@ -283,8 +283,8 @@ fn a_changed_set_changes_the_unchanged_rules() {
     let old = document("", &format!("{SETS}<rules>{}</rules>", rules.concat()));
     let new = old.replace("80 443", "81 443");
     let edit = [old.find("80 443").unwrap() as u32, 2, 2];
-    let parser = IncrementalParser::of_document(NAME, old.as_bytes()).unwrap();
+    let parser = IncrementalPolicy::parse(NAME, old.as_bytes(), Defaults::Safe).unwrap();
     let hash = Sha256::digest(&new).into();
     let parser = parser.change(NAME, old.as_bytes(), new.as_bytes(), &[edit], hash);
-    assert_eq!(*parser.unwrap().document(), read(&new));
+    assert_eq!(*parser.unwrap().policy(), read(&new));
 }

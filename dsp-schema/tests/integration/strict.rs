@@ -3,7 +3,7 @@
 
 use crate::files::{document, places};
 use crate::support::xmllint;
-use dsp_schema::{Document, Policy};
+use dsp_schema::Policy;
 
 const STRICT: &str = "files='strict'";
 
@@ -74,7 +74,7 @@ fn writable_code_and_interpreters_cause_warnings() {
 }
 
 #[test]
-fn the_schema_accepts_strict_zones_and_the_released_parser_refuses_what_it_cannot_return() {
+fn the_schema_accepts_strict_zones() {
     let texts =
         ["<files execute='/a /b'/>", "<program path='/a'/>"].map(|it| document(STRICT, it, ""));
     assert_eq!(
@@ -83,9 +83,5 @@ fn the_schema_accepts_strict_zones_and_the_released_parser_refuses_what_it_canno
     );
     for text in texts {
         assert_eq!(errors(&text), "");
-        assert!(
-            Document::parse("policy.xml", text.as_bytes()).is_err(),
-            "{text}"
-        );
     }
 }

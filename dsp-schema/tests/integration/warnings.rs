@@ -3,15 +3,15 @@
 //! example causes any.
 
 use dsp_schema::input::files::{File, pack};
-use dsp_schema::{Document, diagnostics, warnings};
+use dsp_schema::{Policy, diagnostics};
 
 /// A time in the summer of 2026.
 const NOW: u64 = 1_782_000_000;
 
 fn warnings_of(bytes: &[u8]) -> Vec<(&'static str, String)> {
-    let document = Document::parse("policy.xml", bytes);
-    let dsp = document.unwrap_or_else(|faults| panic!("{faults}")).dsp;
-    let Some(found) = warnings("policy.xml", bytes, &dsp, NOW) else {
+    let document = Policy::parse("policy.xml", bytes);
+    let dsp = document.unwrap_or_else(|faults| panic!("{faults}"));
+    let Some(found) = dsp.warnings("policy.xml", bytes, NOW) else {
         return Vec::new();
     };
     let text = diagnostics::render(&found, false);
@@ -21,13 +21,8 @@ fn warnings_of(bytes: &[u8]) -> Vec<(&'static str, String)> {
     );
     let source = found.source();
     found
-        .iter()
-        .map(|fault| {
-            (
-                fault.kind.code(),
-                source.text()[fault.span.clone()].to_owned(),
-            )
-        })
+        .reports()
+        .map(|fault| (fault.code, source.text()[fault.span.clone()].to_owned()))
         .collect()
 }
 

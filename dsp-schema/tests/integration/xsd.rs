@@ -4,8 +4,9 @@
 //! only the parser refuses has an error that no schema can detect.
 
 use crate::support::{canonical, mutate, xmllint};
+use dsp_schema::diagnostics::Report;
 use dsp_schema::input::files::File;
-use dsp_schema::{DiagnosticKind, Diagnostics, Dsp, parse};
+use dsp_schema::{Diagnostics, Policy};
 use std::collections::BTreeMap;
 
 /// The number of mutated documents; `DSP_MUTANTS` overrides it.
@@ -126,34 +127,29 @@ const PARTLY: &[&str] = &[
 ];
 
 /// Why the schema cannot detect an error, if it cannot.
-fn beyond(kind: &DiagnosticKind) -> Option<&'static str> {
-    if let DiagnosticKind::UnknownAttribute { found, .. } = kind
-        && found == "type"
-    {
+fn beyond(report: &Report) -> Option<&'static str> {
+    let Report { code, message, .. } = report;
+    if message.starts_with("unknown attribute type of ") {
         return Some(
             "any element may name its own type in xsi:type, and a schema cannot forbid it",
         );
     }
-    if let DiagnosticKind::RepeatedElement { parent, .. } = kind
-        && ["DSP", "part"].contains(&parent.as_str())
+    if *code == "repeated-element"
+        && (message.ends_with(" in <DSP>") || message.ends_with(" in <part>"))
     {
         return Some(
             "a schema of this version cannot limit some children of a free order and not others",
         );
     }
-    if let DiagnosticKind::MissingAttribute { element, .. } = kind
-        && element == "program"
-    {
+    if message.starts_with("<program> has no attribute ") {
         return Some("a schema of this version cannot ask for one of several attributes");
     }
-    if let DiagnosticKind::BadPort { found } = kind
-        && found.starts_with(|first: char| first.is_ascii_alphabetic())
-    {
+    if *code == "bad-port" && message.starts_with(|first: char| first.is_ascii_alphabetic()) {
         return Some("a word may name a set of ports, and a schema follows no names");
     }
     let known = BEYOND_A_SCHEMA
         .iter()
-        .find(|(code, _)| *code == kind.code());
+        .find(|(code, _)| *code == report.code);
     known.map(|(_, why)| *why)
 }
 
@@ -633,10 +629,10 @@ fn documents() -> Vec<String> {
 }
 
 /// Parses a document. A part is parsed within a main document that includes it.
-fn parse_any(bytes: &[u8]) -> Result<Dsp, Diagnostics> {
+fn parse_any(bytes: &[u8]) -> Result<Policy, Diagnostics> {
     let text = dsp_schema::input::encoding::decode("policy.xml", bytes)?;
     if !text.contains("<part") && !text.contains("<d:part") {
-        return parse("policy.xml", bytes);
+        return Policy::parse("policy.xml", bytes);
     }
     let file = |name: &str, bytes: &[u8]| File {
         name: name.to_owned(),
@@ -646,14 +642,14 @@ fn parse_any(bytes: &[u8]) -> Result<Dsp, Diagnostics> {
         b"<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><includes><include href=\"part.xml\" \
                  contexts=\"100-399\" reach=\"outside\"/></includes><rules/></DSP>";
     let files = [file("policy.xml", main), file("part.xml", bytes)];
-    parse("policy.xml", &dsp_schema::input::files::pack(&files))
+    Policy::parse("policy.xml", &dsp_schema::input::files::pack(&files))
 }
 
 /// The valid documents from which mutants are made.
 fn sound() -> Vec<String> {
     let mut sound: Vec<String> = documents()
         .into_iter()
-        .filter(|text| parse("policy.xml", text.as_bytes()).is_ok())
+        .filter(|text| Policy::parse("policy.xml", text.as_bytes()).is_ok())
         .collect();
     // The larger example policies are added repeatedly, because they have more places to mutate.
     for _ in 0..sound.len() / 8 {
@@ -721,16 +717,16 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
             }
             (Err(faults), true) => {
                 faults
-                    .iter()
-                    .for_each(|fault| *explained.entry(fault.kind.code()).or_default() += 1);
-                faults.iter().all(|fault| beyond(&fault.kind).is_some())
+                    .reports()
+                    .for_each(|fault| *explained.entry(fault.code).or_default() += 1);
+                faults.reports().all(|fault| beyond(&fault).is_some())
             }
             // The parser must refuse the document for an error that the schema detects, and not for another by chance.
             (Err(faults), false) => {
                 neither += 1;
-                let is_seen = faults.iter().any(|fault| {
-                    beyond(&fault.kind).is_none() || PARTLY.contains(&fault.kind.code())
-                });
+                let is_seen = faults
+                    .reports()
+                    .any(|fault| beyond(&fault).is_none() || PARTLY.contains(&fault.code));
                 // If the parser finds no error that the schema can detect, the schema may object only to the document's
                 // spelling.
                 if !is_seen {

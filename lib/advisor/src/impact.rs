@@ -243,7 +243,7 @@ fn is_labelled(change: &Change, refusal: &Denial) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dsp_schema::analysis::difference;
+    use dsp_schema::analysis::PolicyDifference;
 
     fn policy(rules: &str) -> Compiled {
         let text = format!(
@@ -301,8 +301,8 @@ mod tests {
             )
         };
         let (before, after) = (policy(&door(80)), policy(&door(443)));
-        let found = difference(&before, &after);
-        let mut traffic = ImpactCounter::between(&before, &after, &found.changes);
+        let found = PolicyDifference::between(&before, &after).decisions();
+        let mut traffic = ImpactCounter::between(&before, &after, &found);
         let bad_code = Denial {
             reason: "bad-mac".into(),
             ..customer("192.0.2.9", 40000, 443)
@@ -320,7 +320,7 @@ mod tests {
         recorded.iter().for_each(|refusal| traffic.take(refusal));
         let (hits, all) = traffic.counted();
         let of = |allowed: bool| {
-            let changes = found.changes.iter().zip(&hits);
+            let changes = found.iter().zip(&hits);
             let these = changes.filter(|(change, _)| {
                 matches!(change.what, ChangeKind::Permission { after, .. } if after.is_allowed() == allowed)
             });

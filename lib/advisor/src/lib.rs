@@ -15,7 +15,6 @@
 //!
 //! The crate returns values and typed errors. It prints nothing, calls no server, and changes no policy.
 
-mod compat;
 pub mod container;
 mod directories;
 pub mod event;

@@ -44,9 +44,6 @@ pub fn replace_unprintable(text: &str) -> String {
         .collect()
 }
 
-#[doc(hidden)]
-pub use replace_unprintable as printable;
-
 /// A line with an XML comment, which cannot hold two hyphens in a row. It is ASCII, so that any encoding can hold it.
 pub(crate) fn xml_comment(line: &str) -> String {
     let mut text = String::new();

@@ -20,8 +20,6 @@ use crate::{
     time::moment_ms,
 };
 
-pub use crate::compat::AllRules;
-
 /// Whether audit records can show that a rule is needed. Some rules have an effect without ever deciding an access.
 fn is_observable(policy: &Policy, rule: &Rule) -> bool {
     let never_decides = matches!(rule.body(), Body::Hosting { .. } | Body::SocketLabel { .. });

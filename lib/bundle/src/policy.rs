@@ -12,8 +12,6 @@ use dsi_engine::image::{Image, ImageError, PolicyMeta};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-#[doc(hidden)]
-pub use crate::limits::MAX_MESSAGE_WITH_ROLLBACK as MAX_TRIAL;
 pub use crate::limits::{
     MAX_CONFIRM, MAX_IMAGE, MAX_MESSAGE, MAX_MESSAGE_WITH_ROLLBACK, MAX_SIGNATURE, MAX_SOURCE,
 };

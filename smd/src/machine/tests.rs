@@ -33,12 +33,12 @@ const SOURCE: &str = r#"<DSP xmlns="urn:dsi:dsp:1" version_label="t" mode="enfor
 const CLUSTER: Uuid = Uuid::from_u128(7);
 
 fn bundle(signer: &Signer, version: u64, cluster: Uuid) -> v1::PolicyBundle {
-    let document = dsp_schema::parse("t.xml", SOURCE.as_bytes()).unwrap();
+    let document = dsp_schema::Policy::parse("t.xml", SOURCE.as_bytes()).unwrap();
     let input = CompileInput {
         cluster_uuid: *cluster.as_bytes(),
         version,
     };
-    let image = dsp_schema::compile(&document, &input).unwrap();
+    let image = document.compile(&input).unwrap();
     let signature = signature::sign_detached(signer, &image).unwrap();
     v1::PolicyBundle {
         version,

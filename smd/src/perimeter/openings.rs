@@ -154,7 +154,7 @@ mod tests {
     fn a_rule_opens_only_the_nodes_that_it_names() {
         let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
             <allow from="outside" to="default" tcp="443" to_nodes="5-9"/></DSP>"#;
-        let document = dsp_schema::Document::parse("policy", source.as_bytes()).unwrap();
+        let document = dsp_schema::Policy::parse("policy", source.as_bytes()).unwrap();
         let input = dsp_schema::CompileInput {
             cluster_uuid: [7; 16],
             version: 1,

@@ -355,12 +355,12 @@ mod tests {
         let source = format!(
             r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing"><zone name="a" ScID="10"><workload {workloads}/></zone></DSP>"#
         );
-        let document = dsp_schema::parse("policy.xml", source.as_bytes()).unwrap();
+        let document = dsp_schema::Policy::parse("policy.xml", source.as_bytes()).unwrap();
         let input = dsp_schema::CompileInput {
             cluster_uuid: [7; 16],
             version: 1,
         };
-        let image = dsp_schema::compile(&document, &input).unwrap();
+        let image = document.compile(&input).unwrap();
         let process = |cgroup: &&str| Process {
             pid: 10,
             parent: 1,

@@ -71,7 +71,7 @@ mod tests {
     fn a_selector_for_other_nodes_is_stored_only_if_the_node_is_unknown() {
         let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
             <zone name="a" ScID="10"><workload unit="a.service" nodes="5-9"/></zone></DSP>"#;
-        let document = dsp_schema::Document::parse("policy", source.as_bytes()).unwrap();
+        let document = dsp_schema::Policy::parse("policy", source.as_bytes()).unwrap();
         let input = dsp_schema::CompileInput {
             cluster_uuid: [7; 16],
             version: 1,

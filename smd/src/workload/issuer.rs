@@ -218,8 +218,8 @@ mod tests {
             cluster_uuid: *cluster.as_bytes(),
             version,
         };
-        let document = dsp_schema::parse("t.xml", source.as_bytes()).unwrap();
-        let image = dsp_schema::compile(&document, &input).unwrap();
+        let document = dsp_schema::Policy::parse("t.xml", source.as_bytes()).unwrap();
+        let image = document.compile(&input).unwrap();
         let signer = signature::generate_signer("signer").unwrap();
         let bundle = PolicyBundle {
             version,

@@ -17,8 +17,8 @@ use crate::support::{ClusterExt as _, Node, source, until_in_force};
 
 fn boot_policy(cluster: &Cluster, uuid: Uuid) -> BootPolicy {
     let source = source("enforcing").into_bytes();
-    let document = dsp_schema::parse("boot.xml", &source).unwrap();
-    let image = dsp_schema::compile_for_boot(&document, uuid.into_bytes()).unwrap();
+    let document = dsp_schema::Policy::parse("boot.xml", &source).unwrap();
+    let image = document.compile_for_boot(uuid.into_bytes()).unwrap();
     BootPolicy {
         cluster: uuid,
         anchor_der: cluster.signer.certificate_der().to_vec(),

@@ -183,7 +183,7 @@ async fn delta_from_an_administrator_is_verified_like_a_whole_policy() {
     // A signer submits one source with the signed image of a different source.
     let mut lie = bundle(&cluster.signer, cluster.uuid(), 4, &long_source(22));
     lie.source = long_source(4).into();
-    let shown = dsp_schema::parse("shown.xml", &lie.source).unwrap();
+    let shown = dsp_schema::Policy::parse("shown.xml", &lie.source).unwrap();
     lie.image[dsi_engine::image::header::SOURCE..][..32].copy_from_slice(&shown.source_sha256);
     lie.signature = signature::sign_detached(&cluster.signer, &lie.image).unwrap();
     let lie = shortened(&cluster, lie, None).await.unwrap();

@@ -267,15 +267,13 @@ pub fn long_source(port: u64) -> String {
 
 /// A policy, compiled and signed.
 pub fn bundle(signer: &Signer, cluster: Uuid, version: u64, source: &str) -> PolicyBundle {
-    let document = dsp_schema::parse("policy.xml", source.as_bytes()).unwrap();
-    let image = dsp_schema::compile(
-        &document,
-        &CompileInput {
+    let document = dsp_schema::Policy::parse("policy.xml", source.as_bytes()).unwrap();
+    let image = document
+        .compile(&CompileInput {
             cluster_uuid: *cluster.as_bytes(),
             version,
-        },
-    )
-    .unwrap();
+        })
+        .unwrap();
     let signature = signature::sign_detached(signer, &image).unwrap();
     PolicyBundle {
         version,

@@ -425,15 +425,12 @@ fn enforcing_policy_that_selects_units_needs_cgroup_v2() {
         let source = format!(
             r#"<DSP xmlns="urn:dsi:dsp:1" mode="{mode}"><zone name="web" ScID="10"><workload {selector}/></zone></DSP>"#
         );
-        let document = dsp_schema::parse("policy.xml", source.as_bytes()).unwrap();
+        let document = dsp_schema::Policy::parse("policy.xml", source.as_bytes()).unwrap();
         let input = dsp_schema::CompileInput {
             cluster_uuid: [7; 16],
             version: 1,
         };
-        preflight::check_policy(
-            machine.0.path(),
-            &dsp_schema::compile(&document, &input).unwrap(),
-        )
+        preflight::check_policy(machine.0.path(), &document.compile(&input).unwrap())
     };
     let unit = r#"unit="web.service""#;
     assert_eq!(check("enforcing", unit), Ok(()));

@@ -4,7 +4,7 @@
 use dsi_engine::identity::WORKLOAD_SOCKET;
 use dsi_engine::image::header;
 use dsi_engine::{Image, ProcessPermission, Reason, ScId, SnId};
-use dsp_schema::{compile, parse, CompileInput};
+use dsp_schema::{CompileInput, Policy};
 
 fn image(settings: &str) -> Vec<u8> {
     let text = format!(
@@ -23,7 +23,10 @@ fn image(settings: &str) -> Vec<u8> {
         cluster_uuid: [1; 16],
         version: 1,
     };
-    compile(&parse("policy.xml", text.as_bytes()).unwrap(), &input).unwrap()
+    Policy::parse("policy.xml", text.as_bytes())
+        .unwrap()
+        .compile(&input)
+        .unwrap()
 }
 
 #[test]

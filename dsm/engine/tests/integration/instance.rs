@@ -6,7 +6,7 @@
 use dsi_engine::image::{header, Image, TransitionEntry, MAGIC};
 use dsi_engine::instance::{Instance, ANY_USER, MAX_LEVELS, MAX_NAME, MAX_PATH};
 use dsi_engine::{Reason, ScId};
-use dsp_schema::compile::image::{Contents, Named};
+use dsp_schema::compile::image::{Draft, Named};
 
 fn named(name: &str, user: u32, new: u32, rule: u32) -> Named {
     Named {
@@ -26,13 +26,13 @@ fn image(instances: Vec<Named>, fallback: Option<u32>) -> Vec<u8> {
         new: ScId(new),
         rule: 1,
     });
-    let contents = Contents {
+    let contents = Draft {
         version: 1,
         rules: 1 + instances.len() as u32,
         enforcing: true,
         transitions: transitions.into_iter().collect(),
         instances,
-        ..Contents::default()
+        ..Draft::default()
     };
     contents.write().unwrap()
 }

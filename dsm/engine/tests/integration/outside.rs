@@ -5,7 +5,7 @@
 use dsi_engine::image::Image;
 use dsi_engine::outside::Address;
 use dsi_engine::{Decision, Peer, Remote, ScId, SnId};
-use dsp_schema::{compile, parse, CompileInput};
+use dsp_schema::{CompileInput, Policy};
 use std::net::IpAddr;
 
 const OUTSIDE: Peer = Peer::OUTSIDE;
@@ -21,12 +21,13 @@ fn image(rules: &str) -> Vec<u8> {
     let text = format!(
         "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><contexts><context ScID=\"10\" name=\"ten\"/></contexts><rules>{rules}</rules></DSP>"
     );
-    let policy = parse("outside.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"));
+    let policy =
+        Policy::parse("outside.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"));
     let input = CompileInput {
         cluster_uuid: [1; 16],
         version: 1,
     };
-    compile(&policy, &input).unwrap()
+    policy.compile(&input).unwrap()
 }
 
 fn rule(source: &str, target: &str, rest: &str) -> String {

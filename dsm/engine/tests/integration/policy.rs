@@ -14,7 +14,7 @@ use dsi_engine::{
     Condition, Decision, Instance, Moment, NetworkPermission, Peer, Phase, Policy, PolicyMeta,
     ProcessPermission, Reason, Remote, ScId, SnId, SocketPermission, SystemPermission,
 };
-use dsp_schema::compile::image::{Contents, Named};
+use dsp_schema::compile::image::{Draft, Named};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -161,7 +161,7 @@ fn instances() -> impl Strategy<Value = Vec<Named>> {
 }
 
 /// Contents of which some rules of permissions have conditions, and some transitions.
-fn contents() -> impl Strategy<Value = Contents> {
+fn contents() -> impl Strategy<Value = Draft<'static>> {
     let conditions = proptest::collection::vec(condition(), 0..60);
     let some = prop_oneof![Just(Vec::new()), instances()];
     (plain(), conditions, some).prop_map(|(mut contents, conditions, instances)| {
@@ -202,7 +202,7 @@ fn contents() -> impl Strategy<Value = Contents> {
     })
 }
 
-fn plain() -> impl Strategy<Value = Contents> {
+fn plain() -> impl Strategy<Value = Draft<'static>> {
     let sockets = proptest::collection::vec(
         (scid(), any_node(), scid(), masks(SocketPermission::MASK)),
         0..12,
@@ -265,14 +265,14 @@ fn plain() -> impl Strategy<Value = Contents> {
                     rule += 1;
                     rule
                 };
-                let mut contents = Contents {
+                let mut contents = Draft {
                     version: 1,
                     enforcing,
                     default_allow,
                     reject: others.2,
                     unload: others.3,
                     every_packet: others.5,
-                    ..Contents::default()
+                    ..Draft::default()
                 };
                 for (subject, node, target, (allow, deny)) in others.0 {
                     contents.processes.push(ProcessEntry {
@@ -373,7 +373,7 @@ fn plain() -> impl Strategy<Value = Contents> {
 }
 
 /// What a look-up may not know: all rules, asked one by one, at a moment.
-struct Oracle<'c>(&'c Contents, Moment);
+struct Oracle<'c>(&'c Draft<'static>, Moment);
 
 /// What a rule says: its number, what it grants, what it denies.
 type Said = (u32, u16, u16);
@@ -646,7 +646,7 @@ impl Oracle<'_> {
 }
 
 /// Reason as expected, and the rest of the decision as mode and reason demand.
-fn agrees(contents: &Contents, decision: Decision, expected: Reason) -> Result<(), TestCaseError> {
+fn agrees(contents: &Draft<'_>, decision: Decision, expected: Reason) -> Result<(), TestCaseError> {
     prop_assert_eq!(decision.reason, expected);
     let staged = matches!(expected, Reason::StagedDeny | Reason::StagedGrant);
     let refusal = expected != Reason::None && !staged;
@@ -887,7 +887,7 @@ fn sound() -> Vec<u8> {
         target: ScId(10),
         target_node: SnId::NONE,
     };
-    Contents {
+    Draft {
         version: 3,
         rules: 2,
         enforcing: true,
@@ -914,7 +914,7 @@ fn sound() -> Vec<u8> {
                 rule: 2,
             },
         ],
-        ..Contents::default()
+        ..Draft::default()
     }
     .write()
     .unwrap()
@@ -973,7 +973,7 @@ fn conditions_and_the_bits_of_their_rules_belong_together() {
             new: ScId(scid),
             rule,
         };
-        let contents = Contents {
+        let contents = Draft {
             version: 1,
             rules: 2,
             systems: vec![SystemEntry {
@@ -989,7 +989,7 @@ fn conditions_and_the_bits_of_their_rules_belong_together() {
                 .iter()
                 .map(|(rule, condition)| ConditionEntry::of(*rule, condition))
                 .collect(),
-            ..Contents::default()
+            ..Draft::default()
         };
         contents.write().unwrap()
     };
@@ -1070,11 +1070,11 @@ fn a_hosting_without_its_mark_is_refused() {
         rule: 1,
     };
     let image = |hostings| {
-        Contents {
+        Draft {
             version: 1,
             rules: 1,
             hostings,
-            ..Contents::default()
+            ..Draft::default()
         }
         .write()
         .unwrap()
@@ -1092,7 +1092,7 @@ fn a_hosting_without_its_mark_is_refused() {
 #[test]
 fn reserved_scids_are_refused_in_an_image() {
     for scid in [0, 1, u32::MAX] {
-        let contents = Contents {
+        let contents = Draft {
             version: 1,
             rules: 1,
             transitions: vec![TransitionEntry {
@@ -1101,7 +1101,7 @@ fn reserved_scids_are_refused_in_an_image() {
                 new: ScId(scid),
                 rule: 1,
             }],
-            ..Contents::default()
+            ..Draft::default()
         };
         assert!(
             Image::validate(&contents.write().unwrap()).is_err(),
@@ -1123,11 +1123,11 @@ fn a_rule_takes_at_most_24_bytes() {
             rule: n + 1,
         })
         .collect();
-    let contents = Contents {
+    let contents = Draft {
         version: 1,
         rules: 10_000,
         networks,
-        ..Contents::default()
+        ..Draft::default()
     };
     let bytes = contents.write().unwrap();
     Image::validate(&bytes).unwrap();

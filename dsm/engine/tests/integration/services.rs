@@ -4,7 +4,7 @@ use dsi_engine::image::{Image, NetworkEntry, PortEntry};
 use dsi_engine::outside::Address;
 use dsi_engine::permission::REQUEST;
 use dsi_engine::{NetworkPermission, Peer, Remote, ScId, SnId};
-use dsp_schema::compile::image::{Contents, Extensions};
+use dsp_schema::compile::image::Draft;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
@@ -54,19 +54,17 @@ fn image(rules: &[Rule], default_allow: bool) -> Vec<u8> {
             }),
         }
     }
-    let contents = Contents {
+    let contents = Draft {
         version: 1,
         rules: 9,
         enforcing: true,
         default_allow,
         networks,
-        ..Contents::default()
-    };
-    let extensions = Extensions {
+
         ports,
-        ..Extensions::default()
+        ..Draft::default()
     };
-    contents.write_with(&extensions).unwrap()
+    contents.write().unwrap()
 }
 
 proptest! {

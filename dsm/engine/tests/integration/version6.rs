@@ -10,7 +10,7 @@ use dsi_engine::unix::{ACTIVATION, UNIX_MASK};
 use dsi_engine::{
     NetworkPermission, Peer, Policy, ProcessPermission, Remote, ScId, SnId, SystemPermission,
 };
-use dsp_schema::compile::image::{Contents, Extensions, UnixRule, Workload};
+use dsp_schema::compile::image::{Draft, UnixRule, Workload};
 
 const APP: ScId = ScId(10);
 const DB: ScId = ScId(20);
@@ -18,12 +18,12 @@ const NODE: SnId = SnId::from_u16(1);
 const SEND: u16 = NetworkPermission::Send.bit();
 const CONNECT: u16 = NetworkPermission::Connect.bit();
 
-fn contents() -> Contents {
-    Contents {
+fn contents() -> Draft<'static> {
+    Draft {
         version: 1,
         rules: 9,
         enforcing: true,
-        ..Contents::default()
+        ..Draft::default()
     }
 }
 
@@ -78,7 +78,8 @@ fn unix(path: &str, allow: u16, deny: u16, rule: u32) -> UnixRule {
     }
 }
 
-fn extensions() -> Extensions {
+/// Adds the tables of version 6.
+fn extended<'p>(base: &Draft<'p>) -> Draft<'p> {
     let selectors = [
         ("", 900, ""),
         ("", ANY_USER, "/opt/a/run"),
@@ -98,7 +99,7 @@ fn extensions() -> Extensions {
             path: path.into(),
             rule,
         });
-    Extensions {
+    Draft {
         ports: vec![
             to_db(CONNECT, (80, 80)),
             to_db(CONNECT, (8000, 8009)),
@@ -110,29 +111,29 @@ fn extensions() -> Extensions {
             unix("/run/pool/*", UNIX_MASK, 0, 1),
             unix("/run/pool/admin", 0, UNIX_MASK, 2),
         ],
-        ..Extensions::default()
+        ..base.clone()
     }
 }
 
-fn with<R>(contents: &Contents, ask: impl FnOnce(Policy<'_>) -> R) -> R {
-    let bytes = contents.write_with(&extensions()).unwrap();
+fn with<R>(contents: &Draft<'_>, ask: impl FnOnce(Policy<'_>) -> R) -> R {
+    let bytes = extended(contents).write().unwrap();
     ask(Image::validate(&bytes).unwrap().policy())
 }
 
 #[test]
 fn version_6_is_written_only_when_it_is_needed() {
     let format = |bytes: Vec<u8>| Image::validate(&bytes).unwrap().meta().format();
-    let denying = |bit| Contents {
+    let denying = |bit| Draft {
         networks: vec![db_to_app_denied(bit)],
         ..contents()
     };
     assert_eq!(format(denying(SEND).write().unwrap()), 3);
     assert_eq!(format(denying(REQUEST).write().unwrap()), 6);
-    let kernel = Extensions {
+    let kernel = Draft {
         kernel_as_default: true,
-        ..Extensions::default()
+        ..contents()
     };
-    assert_eq!(format(contents().write_with(&kernel).unwrap()), 6);
+    assert_eq!(format(kernel.write().unwrap()), 6);
 }
 
 #[test]
@@ -165,7 +166,7 @@ fn a_reply_needs_an_allowed_request_and_only_the_long_form_blocks_it() {
     let reply = |deny: Option<u16>, port| {
         let networks = deny.map(db_to_app_denied).into_iter().collect();
         with(
-            &Contents {
+            &Draft {
                 networks,
                 ..contents()
             },
@@ -186,7 +187,7 @@ fn a_reply_needs_an_allowed_request_and_only_the_long_form_blocks_it() {
 fn under_default_allow_a_deny_leaves_replies_alone() {
     let networks = vec![db_to_app_denied(REQUEST)];
     with(
-        &Contents {
+        &Draft {
             networks,
             default_allow: true,
             ..contents()
@@ -202,7 +203,7 @@ fn under_default_allow_a_deny_leaves_replies_alone() {
 #[test]
 fn permissive_mode_logs_the_request_and_not_its_reply() {
     with(
-        &Contents {
+        &Draft {
             enforcing: false,
             ..contents()
         },
@@ -321,7 +322,7 @@ fn chroot_is_a_part_of_sys_admin() {
             rule: 1,
         }];
         let found = with(
-            &Contents {
+            &Draft {
                 systems,
                 ..contents()
             },
@@ -333,7 +334,7 @@ fn chroot_is_a_part_of_sys_admin() {
 
 #[test]
 fn a_damaged_image_is_refused_or_answers() {
-    let sound = contents().write_with(&extensions()).unwrap();
+    let sound = extended(&contents()).write().unwrap();
     let mut refused = 0;
     for bit in 0..sound.len() * 8 {
         let mut bytes = sound.clone();

@@ -24,24 +24,26 @@ use crate::diagnostics::{DiagnosticKind, Diagnostics, Report, Source};
 use crate::input::encoding;
 use crate::language::MAX_SOURCE_LEN;
 use crate::parse::{Reader, Value};
-use protocol::is_about_association;
+use file::is_about_file;
+use protocol::{is_about_association, is_about_protocol};
 use std::ops::Range;
+use tokens::words;
 use verb::classes_of;
 use within::take_sets;
-
-pub(crate) use file::is_about_file;
-pub(crate) use protocol::is_about_protocol;
-pub(crate) use tokens::words;
-
-/// Parses the words of a question. The range is where a missing word is reported.
-pub(crate) type Syntax =
-    fn(&mut Reader<'_>, &Compiled, &mut [Value], Range<usize>) -> Option<Vec<Query>>;
 
 impl Compiled {
     /// Parses a question's text into one query for each permission class that has the named permission. `name` is the
     /// text's name in error messages.
     pub fn queries(&self, name: &str, text: &str) -> Result<Vec<Query>, Diagnostics> {
-        read(name, text, self, any_query)
+        let source = Source::new(name, text);
+        let mut reader = Reader::with_names_of(&source, &self.model);
+        let end = text.trim_end().len();
+        let found = read_query(&mut reader, self, &mut words(text, 0), end..end);
+        let faults = reader.faults;
+        match found {
+            Some(found) if faults.is_empty() => Ok(found),
+            _ => Err(Diagnostics::new(source, faults)),
+        }
     }
 
     /// Parses a file of questions about this policy, each with its expected answer.
@@ -50,38 +52,24 @@ impl Compiled {
         name: &str,
         bytes: &[u8],
     ) -> Result<Vec<ExpectedAnswer>, Diagnostics> {
-        expectations(name, bytes, self, any_query)
+        expectations(name, bytes, self)
     }
 }
 
-/// The [`Syntax`] of all questions.
-fn any_query(
+/// Parses the words of a question. `end` is where a missing word is reported.
+fn read_query(
     reader: &mut Reader<'_>,
     policy: &Compiled,
     words: &mut [Value],
     end: Range<usize>,
 ) -> Option<Vec<Query>> {
-    if !is_about_association(words, policy) {
-        return query_without_associations(reader, policy, words, end);
-    }
-    let within = take_sets(words, &policy.names.sets);
-    words[1].text = "network:connect".to_owned();
-    let (questions, when) = reader.question(policy, words, end)?;
-    Some(queries(
-        questions.into_iter().map(Topic::Association),
-        &when,
-        &within,
-    ))
-}
-
-/// The [`Syntax`] in which `sctp` is a protocol like any other.
-pub(crate) fn query_without_associations(
-    reader: &mut Reader<'_>,
-    policy: &Compiled,
-    words: &mut [Value],
-    end: Range<usize>,
-) -> Option<Vec<Query>> {
-    if is_about_protocol(words) {
+    if is_about_association(words, policy) {
+        let within = take_sets(words, &policy.names.sets);
+        words[1].text = "network:connect".to_owned();
+        let (questions, when) = reader.question(policy, words, end)?;
+        let topics = questions.into_iter().map(Topic::Association);
+        Some(queries(topics, &when, &within))
+    } else if is_about_protocol(words) {
         let within = take_sets(words, &policy.names.sets);
         let (question, when) = reader.protocol_question(words, end)?;
         Some(queries([Topic::Protocol(question)], &when, &within))
@@ -89,32 +77,15 @@ pub(crate) fn query_without_associations(
         let (question, when) = reader.file_question(words, end)?;
         Some(queries([Topic::File(question)], &when, &Within::default()))
     } else {
-        access_query(reader, policy, words, end)
+        let mut within = take_sets(words, &policy.names.sets);
+        reader.take_places(words, &policy.names, &mut within);
+        let (questions, when) = reader.question(policy, words, end)?;
+        let topics = questions.into_iter().map(Topic::Access);
+        Some(queries(topics, &when, &within))
     }
 }
 
-/// The [`Syntax`] of the questions that are about neither files nor protocols.
-pub(crate) fn access_query(
-    reader: &mut Reader<'_>,
-    policy: &Compiled,
-    words: &mut [Value],
-    end: Range<usize>,
-) -> Option<Vec<Query>> {
-    let mut within = take_sets(words, &policy.names.sets);
-    reader.take_places(words, &policy.names, &mut within);
-    let (questions, when) = reader.question(policy, words, end)?;
-    Some(queries(
-        questions.into_iter().map(Topic::Access),
-        &when,
-        &within,
-    ))
-}
-
-pub(crate) fn queries(
-    topics: impl IntoIterator<Item = Topic>,
-    when: &When,
-    within: &Within,
-) -> Vec<Query> {
+fn queries(topics: impl IntoIterator<Item = Topic>, when: &When, within: &Within) -> Vec<Query> {
     let query = |topic| Query {
         topic,
         when: when.clone(),
@@ -123,30 +94,11 @@ pub(crate) fn queries(
     topics.into_iter().map(query).collect()
 }
 
-/// Reads one question.
-pub(crate) fn read(
-    name: &str,
-    text: &str,
-    policy: &Compiled,
-    syntax: Syntax,
-) -> Result<Vec<Query>, Diagnostics> {
-    let source = Source::new(name, text);
-    let mut reader = Reader::with_names_of(&source, &policy.model);
-    let end = text.trim_end().len();
-    let found = syntax(&mut reader, policy, &mut words(text, 0), end..end);
-    let faults = reader.faults;
-    match found {
-        Some(found) if faults.is_empty() => Ok(found),
-        _ => Err(Diagnostics::new(source, faults)),
-    }
-}
-
 /// Reads a file of expectations; `#` starts a comment.
-pub(crate) fn expectations(
+fn expectations(
     name: &str,
     bytes: &[u8],
     policy: &Compiled,
-    syntax: Syntax,
 ) -> Result<Vec<ExpectedAnswer>, Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
         let fault = Report::of(DiagnosticKind::TooLarge { len: bytes.len() }, 0..0);
@@ -163,7 +115,7 @@ pub(crate) fn expectations(
         if let [first, question @ ..] = &mut words(said, offset)[..] {
             let end = offset + said.trim_end().len();
             let allowed = reader.keyword(first, "expectation", &["allow", "deny"]);
-            let asked = syntax(&mut reader, policy, question, end..end);
+            let asked = read_query(&mut reader, policy, question, end..end);
             match allowed.zip(asked.map(<[Query; 1]>::try_from)) {
                 Some((allowed, Ok([query]))) => found.push(ExpectedAnswer {
                     line,

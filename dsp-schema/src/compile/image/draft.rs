@@ -12,75 +12,75 @@ use dsi_engine::image::{
 };
 
 /// The settings and table entries of an image.
-#[derive(Default)]
-pub(crate) struct Draft<'p> {
+#[derive(Clone, Debug, Default)]
+pub struct Draft<'p> {
     /// Version of the policy, 1 or more.
-    pub(crate) version: u64,
+    pub version: u64,
     /// UUID of the cluster.
-    pub(crate) cluster: [u8; 16],
+    pub cluster: [u8; 16],
     /// SHA-256 of the XML.
-    pub(crate) source_sha256: [u8; 32],
+    pub source_sha256: [u8; 32],
     /// Whether the policy has the safe defaults. That needs image format version 12.
-    pub(crate) safe_defaults: bool,
+    pub safe_defaults: bool,
     /// The zone for containers that no workload selects.
-    pub(crate) unselected: Option<ScId>,
+    pub unselected: Option<ScId>,
     /// Whether denials are enforced.
-    pub(crate) enforcing: bool,
+    pub enforcing: bool,
     /// Whether an access that no rule covers is allowed.
-    pub(crate) default_allow: bool,
+    pub default_allow: bool,
     /// Whether denied packets are answered with a rejection.
-    pub(crate) reject: bool,
+    pub reject: bool,
     /// The module may be unloaded while the policy is enforcing.
-    pub(crate) unload: bool,
+    pub unload: bool,
     /// Whether each TCP segment carries a label; otherwise only the handshake's segments do.
-    pub(crate) every_packet: bool,
+    pub every_packet: bool,
     /// Number of rules: the largest rule id.
-    pub(crate) rules: u32,
+    pub rules: u32,
     /// The socket label entries. No two have the same key.
-    pub(crate) labels: Vec<SocketLabelEntry>,
+    pub labels: Vec<SocketLabelEntry>,
     /// The socket permission entries. No two have the same key and rule.
-    pub(crate) sockets: Vec<SocketEntry>,
+    pub sockets: Vec<SocketEntry>,
     /// The network permission entries. No two have the same key and rule.
-    pub(crate) networks: Vec<NetworkEntry>,
+    pub networks: Vec<NetworkEntry>,
     /// The transition entries. No two have the same key.
-    pub(crate) transitions: Vec<TransitionEntry>,
+    pub transitions: Vec<TransitionEntry>,
     /// The hosting entries. No two have the same key. Each ScID also has an entry for node 0.
-    pub(crate) hostings: Vec<HostingEntry>,
+    pub hostings: Vec<HostingEntry>,
     /// The process permission entries. No two have the same key and rule.
-    pub(crate) processes: Vec<ProcessEntry>,
+    pub processes: Vec<ProcessEntry>,
     /// The system permission entries. No two have the same key and rule.
-    pub(crate) systems: Vec<SystemEntry>,
+    pub systems: Vec<SystemEntry>,
     /// Network permissions for addresses outside.
-    pub(crate) outsides: Vec<OutsideEntry>,
+    pub outsides: Vec<OutsideEntry>,
     /// The conditions, one for each rule whose entries have the conditional bit.
-    pub(crate) conditions: Vec<ConditionEntry>,
+    pub conditions: Vec<ConditionEntry>,
     /// Transitions with conditions, no two with the same parent, binary, name and user.
-    pub(crate) instances: Vec<Named>,
+    pub instances: Vec<Named>,
     /// Network permissions between zones for some ports.
-    pub(crate) ports: Vec<PortEntry>,
+    pub ports: Vec<PortEntry>,
     /// Workload selectors, one for each rule at most.
-    pub(crate) workloads: Vec<Workload>,
+    pub workloads: Vec<Workload>,
     /// Permissions on AF_UNIX sockets by name; no two with the same zones, path and rule.
-    pub(crate) unix: Vec<UnixRule>,
+    pub unix: Vec<UnixRule>,
     /// The kernel's own sockets count as the default zone's.
-    pub(crate) kernel_as_default: bool,
+    pub kernel_as_default: bool,
     /// The entries that restrict a zone's programs or pin a program, none twice. Each zone with a pin also has a
     /// restriction. They need image format version 8.
-    pub(crate) programs: Vec<ProgramEntry>,
+    pub programs: Vec<ProgramEntry>,
     /// Container selectors in the order of their rules, one for each rule at most. They need image format version 9.
-    pub(crate) containers: Vec<ContainerRule>,
+    pub containers: Vec<ContainerRule>,
     /// All traffic between nodes must use the tunnel.
-    pub(crate) encrypt_all: bool,
+    pub encrypt_all: bool,
     /// Whether each manager closes its node to machines that are not members of the cluster.
-    pub(crate) perimeter: bool,
+    pub perimeter: bool,
     /// The modes and paths of file rules, in the image's order. This list and those below need image format version 10.
-    pub(crate) files: Vec<FileEntry<'p>>,
+    pub files: Vec<FileEntry<'p>>,
     /// The nodes that rules are limited to, in the image's order.
-    pub(crate) limits: Vec<NodeLimit>,
+    pub limits: Vec<NodeLimit>,
     /// The grants by host name in the image's order, each with its pattern.
-    pub(crate) hosts: Vec<(HostGrant, &'p str)>,
+    pub hosts: Vec<(HostGrant, &'p str)>,
     /// The resolvers, in the image's order.
-    pub(crate) resolvers: Vec<Resolver>,
+    pub resolvers: Vec<Resolver>,
 }
 
 /// A transition with a condition.

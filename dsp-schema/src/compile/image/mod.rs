@@ -6,7 +6,5 @@ mod draft;
 mod encode;
 mod write;
 
-pub use crate::compat::image::{Contents, Extensions, NetworkSettings};
-pub(crate) use draft::Draft;
-pub use draft::{ContainerRule, Named, UnixRule, Workload};
+pub use draft::{ContainerRule, Draft, Named, UnixRule, Workload};
 pub use write::WriteError;

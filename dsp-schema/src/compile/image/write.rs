@@ -138,7 +138,7 @@ fn fullest<E: Entry>(entries: &[E], seed: u32) -> u32 {
 impl Draft<'_> {
     /// Writes the image, in the oldest version of the format that can hold it. The order of a table's entries does not
     /// matter, except for texts, and for a rule's entries for the same ends.
-    pub(crate) fn write(&self) -> Result<Vec<u8>, WriteError> {
+    pub fn write(&self) -> Result<Vec<u8>, WriteError> {
         let (texts, Self { files, limits, .. }) = (Texts::of(self), self);
         let has_hosts = !self.hosts.is_empty() || !self.resolvers.is_empty();
         let outsides = self.outsides.iter().map(|e| e.allow | e.deny);

@@ -5,9 +5,9 @@ use super::{HEX, compiled, document, named, zone_of, zones};
 use crate::support::documents::former;
 use dsi_engine::image::{ContainerEntry, DESCRIPTOR_LEN, Entry, HEADER_LEN, header};
 use dsi_engine::{Image, Instance, ScId};
-use dsp_schema::compile::image::{ContainerRule, Contents, Extensions};
-use dsp_schema::model::ContainerSelector;
-use dsp_schema::parse;
+use dsp_schema::Policy;
+use dsp_schema::compile::image::{ContainerRule, Draft};
+use dsp_schema::policy::ContainerSelector;
 
 #[test]
 fn only_a_policy_with_container_selectors_has_version_9() {
@@ -52,7 +52,7 @@ fn one_zone_can_have_all_selectors_and_no_more() {
     assert_eq!(zone_of(&full, &named("c65535", "")), Some(10));
     assert_eq!(zone_of(&full, &named("c65536", "")), None);
     let text = document(&zone(ContainerEntry::MAX_COUNT + 1));
-    let error = parse("policy.xml", text.as_bytes())
+    let error = Policy::parse("policy.xml", text.as_bytes())
         .unwrap_err()
         .to_string();
     assert!(
@@ -76,16 +76,14 @@ fn selector(zone: u32, rule: u32, [name, image, namespace, labels]: [&str; 4]) -
 }
 
 fn image(containers: &[ContainerRule]) -> Vec<u8> {
-    let contents = Contents {
+    let contents = Draft {
         version: 1,
         rules: 3,
-        ..Contents::default()
-    };
-    let extensions = Extensions {
+
         containers: containers.to_vec(),
-        ..Extensions::default()
+        ..Draft::default()
     };
-    contents.write_with(&extensions).unwrap()
+    contents.write().unwrap()
 }
 
 fn is_refused(image: &[u8], expected: &str) {

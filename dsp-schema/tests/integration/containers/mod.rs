@@ -8,8 +8,8 @@ mod unselected;
 
 use dsi_engine::container::{Container, Placement, Pod, normalise_image};
 use dsi_engine::{Image, ScId};
-use dsp_schema::analysis::{ChangeKind, Compiled, difference};
-use dsp_schema::{IncrementalParser, NAMESPACE, parse, warnings};
+use dsp_schema::analysis::{ChangeKind, Compiled, PolicyChange, PolicyDifference};
+use dsp_schema::{Defaults, IncrementalPolicy, NAMESPACE, Policy};
 use sha2::{Digest, Sha256};
 
 const HEX: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -32,8 +32,8 @@ fn zones(workloads: &[impl AsRef<str>]) -> String {
 }
 
 fn compiled(children: &str) -> Compiled {
-    let dsp = parse("policy.xml", document(children).as_bytes());
-    Compiled::new(dsp.unwrap_or_else(|errors| panic!("{errors}\nin {children}"))).unwrap()
+    let dsp = Policy::parse("policy.xml", document(children).as_bytes());
+    Compiled::of(dsp.unwrap_or_else(|errors| panic!("{errors}\nin {children}"))).unwrap()
 }
 
 fn place(policy: &Compiled, container: &Container<'_>) -> Placement {
@@ -361,20 +361,16 @@ fn errors_have_a_place_and_a_fix() {
         ),
     ] {
         let text = document(&zones(&[&attributes]));
-        let errors = parse("policy.xml", text.as_bytes()).expect_err(&attributes);
-        let [error] = errors.iter().collect::<Vec<_>>()[..] else {
+        let errors = Policy::parse("policy.xml", text.as_bytes()).expect_err(&attributes);
+        let [error] = &errors.reports().collect::<Vec<_>>()[..] else {
             panic!("{errors}");
         };
-        assert_eq!(error.kind.code(), code, "{attributes}: {errors}");
+        assert_eq!(error.code, code, "{attributes}: {errors}");
         assert!(
             text[error.span.clone()].starts_with(place),
             "{attributes}: {errors}"
         );
-        assert!(
-            error.kind.help().contains(fix),
-            "{attributes}: {}",
-            error.kind.help()
-        );
+        assert!(error.help.contains(fix), "{attributes}: {}", error.help);
     }
     compiled(&zones(&[
         long("container", 255),
@@ -397,15 +393,15 @@ fn spellings_of_one_selector_tie() {
         ],
     ] {
         let pair = pair.map(|text| text.replace("HEX", HEX));
-        let errors = parse("policy.xml", document(&zones(&pair)).as_bytes()).unwrap_err();
-        let codes: Vec<_> = errors.iter().map(|error| error.kind.code()).collect();
+        let errors = Policy::parse("policy.xml", document(&zones(&pair)).as_bytes()).unwrap_err();
+        let codes: Vec<_> = errors.reports().map(|error| error.code).collect();
         assert_eq!(codes, ["workload-tie"], "{pair:?}");
 
         let text = document(&zones(&[pair.join("/><workload ")]));
-        let dsp = parse("policy.xml", text.as_bytes()).unwrap();
-        let found = warnings("policy.xml", text.as_bytes(), &dsp, 0).unwrap();
-        assert_eq!(found.iter().count(), 1, "{found}");
-        Compiled::new(dsp).unwrap();
+        let dsp = Policy::parse("policy.xml", text.as_bytes()).unwrap();
+        let found = dsp.warnings("policy.xml", text.as_bytes(), 0).unwrap();
+        assert_eq!(found.reports().count(), 1, "{found}");
+        Compiled::of(dsp).unwrap();
     }
 }
 
@@ -413,10 +409,10 @@ fn spellings_of_one_selector_tie() {
 fn an_engine_in_a_zone_causes_a_warning_beside_container_selectors() {
     let codes = |workloads: &[&str]| {
         let text = document(&zones(workloads));
-        let dsp = parse("policy.xml", text.as_bytes()).unwrap();
-        let found = warnings("policy.xml", text.as_bytes(), &dsp, 0);
-        let found = found.iter().flat_map(|found| found.iter());
-        Vec::from_iter(found.map(|warning| warning.kind.code()))
+        let dsp = Policy::parse("policy.xml", text.as_bytes()).unwrap();
+        let found = dsp.warnings("policy.xml", text.as_bytes(), 0);
+        let found = found.iter().flat_map(|found| found.reports());
+        Vec::from_iter(found.map(|warning| warning.code))
     };
     for engine in [
         "unit='k3s.service'",
@@ -431,11 +427,9 @@ fn an_engine_in_a_zone_causes_a_warning_beside_container_selectors() {
 #[test]
 fn the_example_separates_its_tenants_without_a_warning() {
     let text = include_bytes!("../../../examples/containers.xml");
-    let dsp = dsp_schema::Document::parse("containers.xml", text)
-        .unwrap()
-        .dsp;
-    assert!(warnings("containers.xml", text, &dsp, 0).is_none());
-    let policy = Compiled::new(dsp).unwrap();
+    let dsp = dsp_schema::Policy::parse("containers.xml", text).unwrap();
+    assert!(dsp.warnings("containers.xml", text, 0).is_none());
+    let policy = Compiled::of(dsp).unwrap();
     let nginx = normalise_image("nginx:1.27");
     for (container, zone) in [
         (named("shop-web-1", &nginx), Some(10)),
@@ -452,21 +446,27 @@ fn the_example_separates_its_tenants_without_a_warning() {
 #[test]
 fn a_difference_lists_the_selectors_that_change() {
     let changes = |before: &[&str], after: &[&str]| {
-        let found = difference(&compiled(&zones(before)), &compiled(&zones(after)));
-        let changes = found.changes.into_iter().map(|change| match change.what {
-            ChangeKind::Container {
-                selector,
-                before,
-                after,
-            } => {
-                assert_eq!(change.before.len(), before.iter().len());
-                assert_eq!(change.after.len(), after.iter().len());
-                let [before, after] = [before, after].map(|zone| zone.map_or(0, |zone| zone.0));
-                format!("{selector} {before} {after}")
-            }
-            _ => "other".to_owned(),
+        let found = PolicyDifference::between(&compiled(&zones(before)), &compiled(&zones(after)));
+        let changes = found
+            .decisions()
+            .into_iter()
+            .map(|change| match change.what {
+                ChangeKind::Container {
+                    selector,
+                    before,
+                    after,
+                } => {
+                    assert_eq!(change.before.len(), before.iter().len());
+                    assert_eq!(change.after.len(), after.iter().len());
+                    let [before, after] = [before, after].map(|zone| zone.map_or(0, |zone| zone.0));
+                    format!("{selector} {before} {after}")
+                }
+                _ => "other".to_owned(),
+            });
+        let settings = found.changes.iter().filter_map(|change| match change {
+            PolicyChange::Setting(setting) => Some(setting.name.to_owned()),
+            _ => None,
         });
-        let settings = found.settings.iter().map(|it| it.name.to_owned());
         settings.chain(changes).collect::<Vec<_>>()
     };
     assert_eq!(
@@ -507,12 +507,16 @@ fn incremental_parsing_follows_a_new_selector() {
         let new = format!("{}{added}{}", &old[..at], &old[at..]);
         let edits = [[at, 0, added.len()].map(|len| len.try_into().unwrap())];
         let hash = Sha256::digest(&new).into();
-        let parser = IncrementalParser::new("policy.xml", old.as_bytes()).unwrap();
+        let parser =
+            IncrementalPolicy::parse("policy.xml", old.as_bytes(), Defaults::Safe).unwrap();
         let changed = parser.change("policy.xml", old.as_bytes(), new.as_bytes(), &edits, hash);
         assert_eq!(changed.is_ok(), is_valid);
         if let Ok(parser) = changed {
             assert!(parser.was_partial());
-            assert_eq!(*parser.dsp(), parse("policy.xml", new.as_bytes()).unwrap());
+            assert_eq!(
+                *parser.policy(),
+                Policy::parse("policy.xml", new.as_bytes()).unwrap()
+            );
         }
     }
 }

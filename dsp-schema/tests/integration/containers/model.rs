@@ -4,8 +4,8 @@
 use super::{HEX, document, place};
 use dsi_engine::ScId;
 use dsi_engine::container::{Container, Placement, Pod, normalise_image, pattern};
+use dsp_schema::Policy;
 use dsp_schema::analysis::Compiled;
-use dsp_schema::parse;
 use fastrand::Rng;
 use std::collections::BTreeSet;
 
@@ -239,8 +239,8 @@ fn placements_agree_with_the_naive_model() {
             }
             text += "</zone>";
         }
-        let dsp = parse("policy.xml", document(&text).as_bytes());
-        let policy = Compiled::new(dsp.unwrap_or_else(|errors| panic!("{errors}"))).unwrap();
+        let dsp = Policy::parse("policy.xml", document(&text).as_bytes());
+        let policy = Compiled::of(dsp.unwrap_or_else(|errors| panic!("{errors}"))).unwrap();
         for _ in 0..50 {
             let container = NaiveContainer::random(rng);
             let matching: Vec<_> = selectors

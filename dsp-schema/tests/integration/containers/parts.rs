@@ -6,12 +6,12 @@ use super::{document, zones, zones_from};
 use dsi_engine::container::Placement;
 use dsp_schema::analysis::Compiled;
 use dsp_schema::input::files::{File, pack};
-use dsp_schema::{Diagnostics, Dsp, NAMESPACE, parse};
+use dsp_schema::{Diagnostics, NAMESPACE, Policy};
 use fastrand::Rng;
 
 /// A main document with these workloads, and parts, each with the attributes of its `<include>` and its workloads. Part
 /// n has the ScIDs from 100 n.
-fn with_parts(main: &[&str], parts: &[(&str, &[&str])]) -> Result<Dsp, Diagnostics> {
+fn with_parts(main: &[&str], parts: &[(&str, &[&str])]) -> Result<Policy, Diagnostics> {
     let file = |name: String, text: String| File {
         name,
         bytes: text.into(),
@@ -30,16 +30,16 @@ fn with_parts(main: &[&str], parts: &[(&str, &[&str])]) -> Result<Dsp, Diagnosti
         zones(main)
     ));
     files.insert(0, file("main.xml".into(), text));
-    parse("main.xml", &pack(&files))
+    Policy::parse("main.xml", &pack(&files))
 }
 
-fn codes(result: Result<Dsp, Diagnostics>) -> String {
+fn codes(result: Result<Policy, Diagnostics>) -> String {
     let errors = result
         .as_ref()
         .err()
         .into_iter()
-        .flat_map(Diagnostics::iter);
-    let codes: Vec<_> = errors.map(|error| error.kind.code()).collect();
+        .flat_map(Diagnostics::reports);
+    let codes: Vec<_> = errors.map(|error| error.code).collect();
     codes.join(" ")
 }
 
@@ -159,7 +159,7 @@ fn no_accepted_part_affects_a_container_that_is_not_its_own() {
             continue;
         };
         accepted += 1;
-        let policy = Compiled::new(dsp).unwrap();
+        let policy = Compiled::of(dsp).unwrap();
         // The main document's container selector lies within the delegation if a part with the same selector is valid.
         let is_inside = with_parts(&[], &[(&delegated, &[&main.attributes()])]).is_ok();
         for _ in 0..100 {

@@ -3,7 +3,7 @@
 
 use super::{BETWEEN, BRACKETS, Chain, NAME, Read, packed};
 use crate::support::generate::cases;
-use dsp_schema::{CompileInput, Document, MAX_GROUPED, NAMESPACE, Policy};
+use dsp_schema::{MAX_GROUPED, NAMESPACE};
 use fastrand::Rng;
 use proptest::prelude::*;
 
@@ -105,17 +105,6 @@ proptest! {
             let edits = [[from, 0, open.len()], [to - from, 0, close.len()]];
             Chain::new(&sound).by(text.as_bytes(), &edits.map(|edit| edit.map(|count| count as u32)));
         }
-    }
-
-    #[test]
-    fn the_released_model_holds_the_whole_policy(seed: u64) {
-        let text = document(&elements(&mut Rng::with_seed(seed)));
-        let policy = Policy::parse(NAME, text.as_bytes()).unwrap();
-        let released = Document::parse(NAME, text.as_bytes()).unwrap();
-        let input = CompileInput { cluster_uuid: [0; 16], version: 1 };
-        prop_assert_eq!(released.compile(&input), policy.compile(&input));
-        prop_assert_eq!(released.names(), policy.names());
-        prop_assert_eq!(Document::from(&Policy::from(&released)), released);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::support::xmllint;
 use dsi_engine::ScId;
 use dsi_engine::image::{Image, OutsideEntry};
 use dsi_engine::protocols::{MASK, NAMED, is_nameable};
-use dsp_schema::{Defaults, Document, IncrementalParser, Policy, parse};
+use dsp_schema::{Defaults, IncrementalPolicy, Policy};
 use sha2::{Digest, Sha256};
 
 #[test]
@@ -41,17 +41,13 @@ fn only_protocols_without_their_own_attribute_can_be_named() {
         ("44", "extension header"),
         ("vrp", "did you mean vrrp?"),
     ] {
-        let faults = Document::parse(NAME, with(item).as_bytes()).unwrap_err();
+        let faults = Policy::parse(NAME, with(item).as_bytes()).unwrap_err();
         assert!(
             faults.reports().all(|it| it.help.contains(help)),
             "{faults}"
         );
     }
     assert_ne!(errors(with("")), "");
-    assert!(
-        parse(NAME, with("vrrp").as_bytes()).is_err(),
-        "a Dsp cannot hold it"
-    );
 }
 
 #[test]
@@ -273,7 +269,7 @@ fn an_incremental_parse_keeps_the_protocols() {
     let rule = "<allow from='a' to='b' protocols='vrrp'/>";
     let new = old.replace("</DSP>", &format!("{rule}</DSP>"));
     let edit = [old.len() - "</DSP>".len(), 0, rule.len()].map(|it| it as u32);
-    let parser = IncrementalParser::of_document(NAME, old.as_bytes()).unwrap();
+    let parser = IncrementalPolicy::parse(NAME, old.as_bytes(), Defaults::Safe).unwrap();
     let parser = parser.change(
         NAME,
         old.as_bytes(),
@@ -281,5 +277,5 @@ fn an_incremental_parse_keeps_the_protocols() {
         &[edit],
         Sha256::digest(&new).into(),
     );
-    assert_eq!(*parser.unwrap().document(), read(&new));
+    assert_eq!(*parser.unwrap().policy(), read(&new));
 }

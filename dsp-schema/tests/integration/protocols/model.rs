@@ -7,7 +7,9 @@ use super::{document, read};
 use dsi_engine::outside::Address;
 use dsi_engine::protocols::{Far, Opener, SCTP, VRRP};
 use dsi_engine::{Moment, Phase, Reason, ScId, SnId};
-use dsp_schema::analysis::{Compiled, Outcome, Point, ProtocolPeer, protocol_difference};
+use dsp_schema::analysis::{
+    Compiled, Outcome, Point, PolicyChange, PolicyDifference, ProtocolPeer,
+};
 use fastrand::Rng;
 use std::collections::BTreeSet;
 
@@ -206,7 +208,7 @@ fn expected(rules: &[Rule], case: &Case) -> (Reason, Outcome) {
 
 fn compiled(rules: &[Rule], attributes: &str) -> Compiled {
     let text = document(attributes, &String::from_iter(rules.iter().map(Rule::xml)));
-    Compiled::new(read(text)).unwrap()
+    Compiled::of(read(text)).unwrap()
 }
 
 /// Rules of which no `<allow>` and `<deny>` have the same lists, which would be an error.
@@ -280,7 +282,7 @@ fn a_comparison_lists_exactly_the_changed_outcomes() {
             true => new[1..].to_vec(),
             false => random_rules(&mut rng),
         };
-        let found = protocol_difference(&compiled(&old, ""), &compiled(&new, ""));
+        let found = PolicyDifference::between(&compiled(&old, ""), &compiled(&new, ""));
         assert!(!found.incomplete);
         for case in &cases {
             let (peer, address) = match case.far {
@@ -296,7 +298,11 @@ fn a_comparison_lists_exactly_the_changed_outcomes() {
                 own_port: 0,
                 moment: case.moment,
             };
-            let listed = found.changes.iter().filter(|it| {
+            let listed = found.changes.iter().filter_map(|change| match change {
+                PolicyChange::Protocol(change) => Some(change),
+                _ => None,
+            });
+            let listed = listed.filter(|it| {
                 (it.protocol, it.peer, it.opener) == (case.protocol, peer, case.opener)
                     && it.zones.contains(case.zone.1.into())
                     && it.space.contains(&at)

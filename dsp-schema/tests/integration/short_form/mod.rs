@@ -10,7 +10,7 @@ use dsi_engine::{
     Instance, Peer, Policy, ProcessPermission, Remote, ScId, SnId, SocketPermission,
     SystemPermission,
 };
-use dsp_schema::{CompileInput, Diagnostics, Dsp, NAMESPACE, compile, parse, warnings};
+use dsp_schema::{CompileInput, Diagnostics, NAMESPACE};
 
 const WEB: ScId = ScId(10);
 const DB: ScId = ScId(20);
@@ -25,7 +25,7 @@ fn document(rest: &str) -> String {
 }
 
 struct Compiled {
-    dsp: Dsp,
+    dsp: dsp_schema::Policy,
     bytes: Vec<u8>,
     meta: dsi_engine::PolicyMeta,
 }
@@ -33,15 +33,15 @@ struct Compiled {
 impl Compiled {
     #[track_caller]
     fn of(source: impl AsRef<[u8]>) -> Self {
-        let dsp = match dsp_schema::Document::parse("policy.xml", source.as_ref()) {
-            Ok(document) => document.dsp,
+        let dsp = match dsp_schema::Policy::parse("policy.xml", source.as_ref()) {
+            Ok(document) => document,
             Err(faults) => panic!("{faults}"),
         };
         let input = CompileInput {
             cluster_uuid: [1; 16],
             version: 1,
         };
-        let bytes = compile(&dsp, &input).unwrap();
+        let bytes = dsp.compile(&input).unwrap();
         let meta = Image::validate(&bytes).unwrap().meta();
         Self { dsp, bytes, meta }
     }
@@ -126,16 +126,16 @@ fn remote(receiver: ScId, to: u16, from: u16) -> Remote {
 
 #[track_caller]
 fn faults(source: impl AsRef<[u8]>) -> Diagnostics {
-    parse("policy.xml", source.as_ref()).expect_err("accepted")
+    dsp_schema::Policy::parse("policy.xml", source.as_ref()).expect_err("accepted")
 }
 
 fn codes(faults: &Diagnostics) -> Vec<&'static str> {
-    faults.iter().map(|fault| fault.kind.code()).collect()
+    faults.reports().map(|fault| fault.code).collect()
 }
 
 fn warned(source: impl AsRef<[u8]>) -> Vec<&'static str> {
     let dsp = Compiled::of(&source).dsp;
-    warnings("policy.xml", source.as_ref(), &dsp, 0)
+    dsp.warnings("policy.xml", source.as_ref(), 0)
         .as_ref()
         .map_or_else(Vec::new, codes)
 }
@@ -406,7 +406,7 @@ fn each_error_names_its_place_and_has_an_accepted_twin() {
         Compiled::of(document(sound));
         let faults = faults(document(&sound.replace(from, to)));
         assert_eq!(codes(&faults), [code], "{faults}");
-        let span = faults.iter().next().unwrap().span.clone();
+        let span = faults.reports().next().unwrap().span.clone();
         assert_eq!(&faults.source().text()[span], marked, "{faults}");
     }
     let misplaced = faults(document(&format!("<rules>{allow}</rules>")));

@@ -2,7 +2,7 @@
 //! Rewrites a document that the parser accepts in the spelling of the schema. It changes only what docs/policy/long-form.md lists under
 //! "Accepted spellings".
 
-use dsp_schema::{Dsp, input::encoding};
+use dsp_schema::{Policy, input::encoding};
 use roxmltree::Document;
 use std::net::Ipv4Addr;
 use std::time::{Duration, UNIX_EPOCH};
@@ -77,8 +77,8 @@ fn prefixed(word: &str) -> String {
 }
 
 /// Whether two documents have the same settings and rules, wherever these stand.
-pub fn same_meaning(a: &Dsp, b: &Dsp) -> bool {
-    let settings = |d: &Dsp| {
+pub fn same_meaning(a: &Policy, b: &Policy) -> bool {
+    let settings = |d: &Policy| {
         (
             d.mode,
             d.default_allow,
@@ -89,7 +89,7 @@ pub fn same_meaning(a: &Dsp, b: &Dsp) -> bool {
             d.kernel_as_default,
         )
     };
-    let rules = |d: &Dsp| {
+    let rules = |d: &Policy| {
         d.rules
             .iter()
             .map(|rule| (rule.condition, rule.body.clone()))

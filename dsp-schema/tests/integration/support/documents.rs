@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Builds small documents around a few rules, and reduces their diagnostics and answers to short strings.
 
-use dsp_schema::analysis::{Compiled, ProtocolAnalysis};
+use dsp_schema::analysis::{
+    Answer, Compiled, PolicyDifference, ProtocolAnalysis, Query, Question, Topic, Verdict,
+};
 use dsp_schema::input::files::{File, pack};
-use dsp_schema::{CompileInput, Defaults, Diagnostics, Document, NAMESPACE, Policy};
+use dsp_schema::{CompileInput, Defaults, Diagnostics, NAMESPACE, Policy};
 
 pub const NAME: &str = "policy.xml";
 pub const INPUT: CompileInput = CompileInput {
@@ -20,8 +22,8 @@ pub fn document(attributes: &str, rules: &str) -> String {
 }
 
 #[track_caller]
-pub fn read(source: impl AsRef<[u8]>) -> Document {
-    Document::parse(NAME, source.as_ref()).unwrap_or_else(|faults| panic!("{faults}"))
+pub fn read(source: impl AsRef<[u8]>) -> Policy {
+    Policy::parse(NAME, source.as_ref()).unwrap_or_else(|faults| panic!("{faults}"))
 }
 
 /// A document as a cluster with the former defaults compiles it: to the oldest image format that holds it.
@@ -43,7 +45,7 @@ pub fn places(found: Option<Diagnostics>) -> String {
 }
 
 pub fn errors(source: impl AsRef<[u8]>) -> String {
-    places(Document::parse(NAME, source.as_ref()).err())
+    places(Policy::parse(NAME, source.as_ref()).err())
 }
 
 pub fn warnings(source: impl AsRef<[u8]>) -> String {
@@ -52,17 +54,60 @@ pub fn warnings(source: impl AsRef<[u8]>) -> String {
 
 /// The verdict on a question in the syntax of `policy can`.
 pub fn can(source: impl AsRef<[u8]>, text: &str) -> &'static str {
-    let policy = Compiled::new(read(source)).unwrap();
-    let answer = match policy.protocol_question("", text).unwrap() {
-        Some((question, when, within)) => {
-            ProtocolAnalysis::new(&policy).answer_within(&question, &when, &within)
+    verdict(&Compiled::of(read(source)).unwrap(), text).name()
+}
+
+/// The verdict on a question about a compiled policy.
+#[track_caller]
+pub fn verdict(policy: &Compiled, text: &str) -> Verdict {
+    answer(policy, &policy.queries("question", text).unwrap()[0]).verdict()
+}
+
+/// The answer to a query that is not about a file.
+pub fn answer(policy: &Compiled, query: &Query) -> Answer {
+    let Query { when, within, .. } = query;
+    match &query.topic {
+        Topic::Access(question) => policy.answer_within(question, when, within),
+        Topic::Association(question) => policy.answer_association(question, when, within),
+        Topic::Protocol(question) => {
+            ProtocolAnalysis::new(policy).answer_within(question, when, within)
         }
-        None => {
-            let (questions, when, within) = policy.questions_within("", text).unwrap();
-            policy.answer_within(&questions[0], &when, &within)
-        }
-    };
-    answer.verdict().name()
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Parses a question about a permission or a process.
+#[track_caller]
+pub fn access(policy: &Compiled, text: &str) -> Question {
+    match policy.queries("question", text).unwrap().remove(0).topic {
+        Topic::Access(question) => question,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Asserts that a policy meets a file of expectations, and returns their number.
+#[track_caller]
+pub fn assert_meets(policy: &Compiled, expected: &[u8]) -> usize {
+    let expectations = policy.expected_answers("expected", expected).unwrap();
+    for expectation in &expectations {
+        let verdict = if expectation.allowed {
+            Verdict::Allowed
+        } else {
+            Verdict::Denied
+        };
+        assert_eq!(
+            answer(policy, &expectation.query).verdict(),
+            verdict,
+            "{}",
+            expectation.text
+        );
+    }
+    expectations.len()
+}
+
+/// Whether a complete comparison finds no difference.
+pub fn decide_alike(before: &Compiled, after: &Compiled) -> bool {
+    PolicyDifference::between(before, after) == PolicyDifference::default()
 }
 
 /// A main document with the zone m, and two parts with the zones p and q. Each file's rules are on its line 2.

@@ -4,13 +4,13 @@
 
 use dsi_engine::{NetworkPermission, ScId, SnId, SystemPermission};
 use dsp_schema::analysis::{AccessRequest, Operation, Outcome, Point};
-use dsp_schema::model::{Permissions, Place};
-use dsp_schema::{Dsp, Nodes, RuleBody, Zones};
+use dsp_schema::policy::{Class, Permission, Permissions};
+use dsp_schema::{Nodes, Policy, Zones, policy::Body};
 use std::net::IpAddr;
 
 /// The outcome of a request. It is `Told` if the request is allowed now, but would be denied with staged denies
 /// enforced and staged grants removed.
-pub fn outcome(dsp: &Dsp, access: &AccessRequest, at: &Point) -> Outcome {
+pub fn outcome(dsp: &Policy, access: &AccessRequest, at: &Point) -> Outcome {
     match (
         allows(dsp, access, at, false),
         allows(dsp, access, at, true),
@@ -23,35 +23,31 @@ pub fn outcome(dsp: &Dsp, access: &AccessRequest, at: &Point) -> Outcome {
 
 /// Evaluates the rules one by one: a deny overrides a grant, which overrides the default. With `meant`, staged denies
 /// are enforced and staged grants are ignored.
-fn allows(dsp: &Dsp, access: &AccessRequest, at: &Point, meant: bool) -> bool {
+fn allows(dsp: &Policy, access: &AccessRequest, at: &Point, meant: bool) -> bool {
     let fits = |nodes: &Nodes, asked: SnId| nodes.is_any() || nodes.iter().any(|n| n == asked);
     let is = |zones: &Zones, asked: ScId| zones.iter().any(|zone| zone == asked);
-    let placed = |place: &Option<Place>, port: u16| {
-        place.as_ref().is_none_or(|place| {
-            let ports = place
-                .ports
-                .is_none_or(|(first, last)| (first..=last).contains(&port));
-            let number = |address: IpAddr| match address {
-                IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32_u32),
-                IpAddr::V6(v6) => (v6.to_bits(), 128),
-            };
-            let asked = if at.address.is_ipv4() {
-                (u128::from(at.address.1) & 0xFFFF_FFFF, 32)
-            } else {
-                (
-                    u128::from(at.address.0) << 64 | u128::from(at.address.1),
-                    128,
-                )
-            };
-            let network = place.network.is_none_or(|(address, bits)| {
-                let (first, width) = number(address);
-                let below = width - u32::from(bits);
-                asked.1 == width
-                    && asked.0.checked_shr(below).unwrap_or(0)
-                        == first.checked_shr(below).unwrap_or(0)
-            });
-            ports && network
-        })
+    let placed = |rule: &Permission, port: u16| {
+        let has_port = |&(first, last): &(u16, u16)| (first..=last).contains(&port);
+        let number = |address: IpAddr| match address {
+            IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32_u32),
+            IpAddr::V6(v6) => (v6.to_bits(), 128),
+        };
+        let asked = if at.address.is_ipv4() {
+            (u128::from(at.address.1) & 0xFFFF_FFFF, 32)
+        } else {
+            (
+                u128::from(at.address.0) << 64 | u128::from(at.address.1),
+                128,
+            )
+        };
+        let has_address = |&(address, bits): &(IpAddr, u8)| {
+            let (first, width) = number(address);
+            let below = width - u32::from(bits);
+            asked.1 == width
+                && asked.0.checked_shr(below).unwrap_or(0) == first.checked_shr(below).unwrap_or(0)
+        };
+        (rule.ports.is_empty() || rule.ports.iter().any(has_port))
+            && (rule.networks.is_empty() || rule.networks.iter().any(has_address))
     };
     let (mut grant, mut deny) = (false, false);
     // Tracks `sys_admin`, which decides who may set the clock if no rule names `set_time`.
@@ -66,43 +62,23 @@ fn allows(dsp: &Dsp, access: &AccessRequest, at: &Point, meant: bool) -> bool {
             grant |= permissions.grant & bit != 0 && !(condition.staged && meant);
             deny |= permissions.deny & bit != 0 && (!condition.staged || meant);
         };
-        match (&rule.body, access.deed) {
-            (
-                RuleBody::SocketPermission {
-                    source,
-                    source_nodes,
-                    target,
-                    permissions,
-                },
-                Operation::Socket(permission),
-            ) if is(source, access.source)
-                && is(target, access.target)
-                && fits(source_nodes, at.source_node) =>
-            {
+        let Body::Permission(body) = &rule.body else {
+            continue;
+        };
+        let Permission {
+            ends, permissions, ..
+        } = body;
+        let is_subject =
+            is(&ends.source, access.source) && fits(&ends.source_nodes, at.source_node);
+        let is_between = is_subject && is(&ends.target, access.target);
+        match (body.class, access.deed) {
+            (Class::Socket, Operation::Socket(permission)) if is_between => {
                 note(permissions, permission.bit());
             }
-            (
-                RuleBody::ProcessPermission {
-                    source,
-                    source_nodes,
-                    target,
-                    permissions,
-                },
-                Operation::Process(permission),
-            ) if is(source, access.source)
-                && is(target, access.target)
-                && fits(source_nodes, at.source_node) =>
-            {
+            (Class::Process, Operation::Process(permission)) if is_between => {
                 note(permissions, permission.bit());
             }
-            (
-                RuleBody::SystemPermission {
-                    source,
-                    source_nodes,
-                    permissions,
-                },
-                Operation::System(permission),
-            ) if is(source, access.source) && fits(source_nodes, at.source_node) => {
+            (Class::System, Operation::System(permission)) if is_subject => {
                 note(permissions, permission.bit());
                 if permission == SystemPermission::SetTime {
                     let bit = SystemPermission::SysAdmin.bit();
@@ -110,14 +86,7 @@ fn allows(dsp: &Dsp, access: &AccessRequest, at: &Point, meant: bool) -> bool {
                     never |= permissions.deny & bit != 0 && (!condition.staged || meant);
                 }
             }
-            (
-                RuleBody::NetworkPermission {
-                    ends,
-                    place,
-                    permissions,
-                },
-                deed,
-            ) => {
+            (Class::Network, deed) => {
                 let port = if is(&ends.target, ScId::OUTSIDE) {
                     at.remote_port
                 } else {
@@ -140,7 +109,7 @@ fn allows(dsp: &Dsp, access: &AccessRequest, at: &Point, meant: bool) -> bool {
                     Operation::Multicast => (NetworkPermission::Multicast.bit(), 0),
                     _ => (0, 0),
                 };
-                if placed(place, port) {
+                if placed(body, port) {
                     note(permissions, if forth { bits.0 } else { 0 });
                     note(permissions, if back { bits.1 } else { 0 });
                 }
@@ -201,19 +170,19 @@ impl Job {
 }
 
 /// The zone that a process enters by executing a binary; `None` if it may not execute it.
-pub fn becomes(dsp: &Dsp, process: ScId, program: ScId) -> Option<ScId> {
+pub fn becomes(dsp: &Policy, process: ScId, program: ScId) -> Option<ScId> {
     becomes_of(dsp, &Job::NOBODYS, process, program)
 }
 
 /// Like [`becomes`], for a process with a cgroup and user. The most specific rule wins.
-pub fn becomes_of(dsp: &Dsp, job: &Job, process: ScId, program: ScId) -> Option<ScId> {
+pub fn becomes_of(dsp: &Policy, job: &Job, process: ScId, program: ScId) -> Option<ScId> {
     if program == ScId::KERNEL || program == process {
         return Some(process);
     }
     let is = |zones: &Zones, asked: ScId| zones.iter().any(|zone| zone == asked);
     let mut best = None;
     for rule in &dsp.rules {
-        let RuleBody::Transition {
+        let Body::Transition {
             parent,
             binary,
             new,
@@ -241,22 +210,27 @@ pub fn becomes_of(dsp: &Dsp, job: &Job, process: ScId, program: ScId) -> Option<
 }
 
 /// The ScID that a label gives to a socket.
-pub fn socket(dsp: &Dsp, asked: u8, port: u16) -> Option<ScId> {
-    dsp.rules.iter().find_map(|rule| match rule.body {
-        RuleBody::SocketLabel {
+pub fn socket(dsp: &Policy, asked: u8, port: u16) -> Option<ScId> {
+    dsp.rules.iter().find_map(|rule| match &rule.body {
+        Body::SocketLabel {
             protocol,
-            first,
-            last,
+            ports,
             new,
-        } if protocol == asked && (first..=last).contains(&port) => Some(new),
+        } if *protocol == asked
+            && ports
+                .iter()
+                .any(|&(first, last)| (first..=last).contains(&port)) =>
+        {
+            Some(*new)
+        }
         _ => None,
     })
 }
 
 /// Whether a node may host a zone.
-pub fn hosts(dsp: &Dsp, asked: SnId, zone: ScId) -> bool {
+pub fn hosts(dsp: &Policy, asked: SnId, zone: ScId) -> bool {
     let mut hosts = dsp.rules.iter().filter_map(|rule| match &rule.body {
-        RuleBody::Hosting { nodes, zones } if zones.iter().any(|one| one == zone) => Some(nodes),
+        Body::Hosting { nodes, zones } if zones.iter().any(|one| one == zone) => Some(nodes),
         _ => None,
     });
     let is = |nodes: &Nodes| nodes.is_any() || nodes.iter().any(|node| node == asked);

@@ -4,10 +4,4 @@
 mod grpc;
 mod links;
 
-/// Fails to compile if a public Rust path of an earlier release is gone.
-#[expect(unused_imports, reason = "the imports are the test")]
-mod paths {
-    include!("../../released/paths.rs");
-}
-
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");

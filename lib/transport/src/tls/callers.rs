@@ -20,15 +20,9 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 /// The maximum number of concurrent unauthenticated connections.
 pub const MAX_UNAUTHENTICATED: usize = 256;
 
-#[doc(hidden)]
-pub use MAX_UNAUTHENTICATED as MAX_STRANGERS;
-
 /// The maximum number of bytes that an unauthenticated peer may send over one connection. A joining node makes three
 /// requests of at most 64 KiB.
 pub const MAX_UNAUTHENTICATED_BYTES: usize = 256 << 10;
-
-#[doc(hidden)]
-pub use MAX_UNAUTHENTICATED_BYTES as MAX_FROM_STRANGER;
 
 /// The maximum number of connections with one manager's key. A manager needs two, and some may be dead.
 pub const MAX_OF_MANAGER: usize = 16;

@@ -32,12 +32,12 @@ pub fn scope(engine: &str, number: u32) -> String {
 
 pub fn policy(version: u64, zones: &str) -> Arc<VerifiedPolicy> {
     let source = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">{zones}</DSP>"#);
-    let document = dsp_schema::parse("policy.xml", source.as_bytes()).unwrap();
+    let document = dsp_schema::Policy::parse("policy.xml", source.as_bytes()).unwrap();
     let input = dsp_schema::CompileInput {
         cluster_uuid: [7; 16],
         version,
     };
-    let image = dsp_schema::compile(&document, &input).unwrap();
+    let image = document.compile(&input).unwrap();
     let signer = signature::generate_signer("test").unwrap();
     let bundle = dsi_api::v1::PolicyBundle {
         version,

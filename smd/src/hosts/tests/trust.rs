@@ -70,7 +70,7 @@ impl Node {
             "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' {settings}><zone name='app' ScID='{APP}'/>\
              <zone name='other' ScID='{OTHER}'/><zone name='dns' ScID='{DNS}'/>{rules}</DSP>"
         );
-        let document = dsp_schema::Document::parse("policy.xml", source.as_bytes()).unwrap();
+        let document = dsp_schema::Policy::parse("policy.xml", source.as_bytes()).unwrap();
         let input = dsp_schema::CompileInput {
             cluster_uuid: [7; 16],
             version: 1,

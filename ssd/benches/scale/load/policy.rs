@@ -72,9 +72,9 @@ impl Author {
             cluster_uuid: self.cluster,
             version,
         };
-        let parsed = dsp_schema::parse("policy.xml", source.as_bytes());
+        let parsed = dsp_schema::Policy::parse("policy.xml", source.as_bytes());
         let parsed = parsed.map_err(|faults| dsp_schema::diagnostics::render(&faults, false))?;
-        let image = dsp_schema::compile(&parsed, &input)?;
+        let image = parsed.compile(&input)?;
         let signature = signature::sign_detached(&self.signer, &image)?;
         Ok(ApplyPolicyRequest {
             policy: Some(PolicyBundle {

@@ -706,9 +706,9 @@ pub(super) fn compiled(version: u64, comment: usize) -> PolicyFiles {
         cluster_uuid: [1; 16],
         version,
     };
-    let document = dsp_schema::parse("t.xml", source.as_bytes()).unwrap();
+    let document = dsp_schema::Policy::parse("t.xml", source.as_bytes()).unwrap();
     PolicyFiles {
-        image: dsp_schema::compile(&document, &input).unwrap(),
+        image: document.compile(&input).unwrap(),
         source: source.into(),
         signature: vec![version as u8],
     }

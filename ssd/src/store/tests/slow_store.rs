@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use dsp_schema::{CompileInput, compile, parse};
+use dsp_schema::{CompileInput, Policy};
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::{Semaphore, watch};
 use uuid::Uuid;
@@ -118,7 +118,10 @@ impl Store for SlowStore {
             cluster_uuid: [1; 16],
             version,
         };
-        let image = compile(&parse("t.xml", source.as_bytes()).unwrap(), &input).unwrap();
+        let image = Policy::parse("t.xml", source.as_bytes())
+            .unwrap()
+            .compile(&input)
+            .unwrap();
         Ok(Some(Arc::new(PolicyFiles {
             image,
             source: source.into(),

@@ -53,20 +53,11 @@ pub struct Places<M: Memory> {
 impl<M: Memory> Places<M> {
     /// `table` is PID 1's mountinfo, and `found` has the records of a [`Resolver`](super::Resolver). `None` if memory is
     /// short.
+    #[inline(never)] // The table takes room on the stack.
     pub fn of<'a>(
         tree: &Tree<M>,
         table: &[u8],
         found: impl Iterator<Item = Record<'a>> + Clone,
-    ) -> Option<Self> {
-        Self::with_roots(tree, table, found, |mount, words| mount.position(words))
-    }
-
-    #[inline(never)] // The table takes room on the stack.
-    pub(crate) fn with_roots<'a>(
-        tree: &Tree<M>,
-        table: &[u8],
-        found: impl Iterator<Item = Record<'a>> + Clone,
-        position: impl Fn(&Mount<'_>, &mut Words) -> u32,
     ) -> Option<Self> {
         let points = mounts(table).map(|it| it.point.len() + 1).sum();
         // Each mount looks at each record, so they are read only once.
@@ -81,21 +72,15 @@ impl<M: Memory> Places<M> {
                 points: M::filled(points, 0)?,
                 points_len: 0,
             };
-            let mut add = |mount: Mount<'_>| places.add(tree, &mount, &position, &all);
+            let mut add = |mount: Mount<'_>| places.add(tree, &mount, &all);
             Some(mounts(table).try_for_each(&mut add).map(|()| places))
         })
     }
 
     #[inline(never)] // The paths take room on the stack.
-    fn add(
-        &mut self,
-        tree: &Tree<M>,
-        mount: &Mount<'_>,
-        position: impl Fn(&Mount<'_>, &mut Words) -> u32,
-        found: &[Record<'_>],
-    ) -> Result<(), Full> {
+    fn add(&mut self, tree: &Tree<M>, mount: &Mount<'_>, found: &[Record<'_>]) -> Result<(), Full> {
         let (root, point) = (&mut { Words::ROOT }, &mut { PathBuf::ROOT });
-        let device = position(mount, root);
+        let device = mount.position(root);
         unescape(mount.point, point);
         if mount.is_nfs() {
             let server = Noted {
@@ -111,7 +96,7 @@ impl<M: Memory> Places<M> {
         // The root is at one of two positions while a directory above it is being renamed.
         for record in found.iter().filter(|it| it.note() == Note::Move) {
             let [from, to, text] = record.texts();
-            position(mount, root);
+            mount.position(root);
             if text == device_text(device) && root.rename(from, to).is_some() {
                 self.add_mount(tree, (device, root), point, is_reachable, found)?;
             }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The other places at which a listed path's files are: behind links, in layers, and on NFS servers.
 
-use super::{confined, permits, tree, DB, WEB};
+use super::{confined, permits, store, tree, DB, WEB};
 use dsi_engine::files::{
     records, with_move, Access, Component, NewFile, Note, PathBuf, Places, Record, Request,
     Resolver, Tree, Words, NFS, SCRATCH,
@@ -11,13 +11,6 @@ use dsi_engine::{Heap, Moment};
 const ROOT: &str = "1 1 0:1 / / rw - ext4 /dev/sda1 rw\n";
 
 type Kind = fn(usize) -> Component;
-
-fn store(bytes: &mut Vec<u8>, record: Record<'_>) -> Result<(), ()> {
-    record.write(|piece| {
-        bytes.extend_from_slice(piece);
-        Ok(())
-    })
-}
 
 /// The records of a machine that has these links, and directories everywhere else.
 fn resolved(

@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Symbolic links in listed paths, those that a zone has planted, and hard links.
 
-use super::{confined, permits, places, tree, DB, WEB};
-use dsi_engine::files::{leads_within, resolve_links, Component, PathBuf, Tree, Words};
+use super::{confined, permits, places, store, tree, DB, WEB};
+use dsi_engine::files::{
+    leads_within, records, Component, Note, PathBuf, Resolver, Tree, Words, SCRATCH,
+};
 use dsi_engine::Heap;
 
 const ROOT: &str = "1 1 0:1 / / rw - ext4 /dev/sda1 rw\n";
 
-/// Resolves a path on a machine that has these links, and directories everywhere else.
-fn resolved(tree: &Tree<Heap>, path: &str, links: &[(&str, &str)]) -> String {
+/// The records of a path on a machine that has these links, and directories everywhere else.
+fn resolved(tree: &Tree<Heap>, path: &str, links: &[(&str, &str)]) -> Vec<u8> {
     let inspect = |path: &PathBuf, buffer: &mut [u8]| {
         let link = links
             .iter()
@@ -19,12 +21,22 @@ fn resolved(tree: &Tree<Heap>, path: &str, links: &[(&str, &str)]) -> String {
         })
     };
     let mut found = Vec::new();
-    let emit = |bytes: &[u8]| {
-        found.extend_from_slice(bytes);
-        Ok::<(), ()>(())
-    };
-    resolve_links(tree, [path.as_bytes()].into_iter(), inspect, emit).unwrap();
-    String::from_utf8(found).unwrap()
+    let scratch = &mut [PathBuf::ROOT; SCRATCH];
+    let mut resolver = Resolver::new(tree, scratch, inspect, |record| store(&mut found, record));
+    resolver.listed([path.as_bytes()].into_iter(), &[]).unwrap();
+    found
+}
+
+/// Each followed link among those records, as `PATH -> TARGET`.
+fn followed(tree: &Tree<Heap>, path: &str, links: &[(&str, &str)]) -> String {
+    let found = resolved(tree, path, links);
+    let links = records(&found).filter(|record| record.note() == Note::Link);
+    links
+        .map(|link| {
+            let [path, target, _] = link.texts().map(String::from_utf8_lossy);
+            format!("{path} -> {target}")
+        })
+        .collect()
 }
 
 #[test]
@@ -39,12 +51,12 @@ fn links_in_a_listed_path_are_followed() {
         (&[("/srv", "/a"), ("/a/db", "b")], "/a/b/data"),
     ] {
         assert_eq!(
-            resolved(&tree, "/srv/db/data", links),
-            format!("/srv/db/data\0{target}\0")
+            followed(&tree, "/srv/db/data", links),
+            format!("/srv/db/data -> {target}")
         );
     }
     for links in [&[][..], &[("/srv/db", "db")]] {
-        assert_eq!(resolved(&tree, "/srv/db/data", links), "", "{links:?}");
+        assert_eq!(followed(&tree, "/srv/db/data", links), "", "{links:?}");
     }
 }
 
@@ -52,10 +64,10 @@ fn links_in_a_listed_path_are_followed() {
 fn a_link_is_not_followed_where_a_zone_could_have_made_it() {
     let tree = tree(&confined("write=\"/web\"", "private=\"/db\""));
     for path in ["/web/a", "/db/a", "/tmp/a"] {
-        assert_eq!(resolved(&tree, path, &[(path, "/etc")]), "", "{path}");
+        assert_eq!(followed(&tree, path, &[(path, "/etc")]), "", "{path}");
     }
     let links = [("/srv", "/web/a"), ("/web/a", "/etc")];
-    assert_eq!(resolved(&tree, "/srv", &links), "/srv\0/web/a\0");
+    assert_eq!(followed(&tree, "/srv", &links), "/srv -> /web/a");
 }
 
 #[test]
@@ -66,7 +78,7 @@ fn rules_and_built_in_paths_cover_the_targets_of_their_links() {
         "/db",
         &[("/db", "/disk/a/db"), ("/etc/dsi/admin", "/disk/keys")],
     );
-    let places = places(&tree, ROOT, links.as_bytes());
+    let places = places(&tree, ROOT, &links);
     for (path, web, db, is_guarded) in [
         ("/disk/a/db/table", [false, false], [true, true], false),
         ("/disk/keys/key", [false, false], [false, false], false),

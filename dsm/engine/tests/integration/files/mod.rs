@@ -12,7 +12,7 @@ mod mounts;
 mod paths;
 mod strict;
 
-use dsi_engine::files::{Access, Location, NewFile, Places, Request, Tree};
+use dsi_engine::files::{records, Access, Location, NewFile, Places, Record, Request, Tree};
 use dsi_engine::image::Image;
 use dsi_engine::{Heap, Moment, ScId};
 use dsp_schema::{CompileInput, Policy};
@@ -69,8 +69,15 @@ fn tree(image: &[u8]) -> Tree<Heap> {
     Tree::new(&Image::validate(image).unwrap().policy()).unwrap()
 }
 
-fn places(tree: &Tree<Heap>, table: &str, links: &[u8]) -> Places<Heap> {
-    Places::new(tree, table.as_bytes(), links, |_| None).unwrap()
+fn store(bytes: &mut Vec<u8>, record: Record<'_>) -> Result<(), ()> {
+    record.write(|piece| {
+        bytes.extend_from_slice(piece);
+        Ok(())
+    })
+}
+
+fn places(tree: &Tree<Heap>, table: &str, found: &[u8]) -> Places<Heap> {
+    Places::of(tree, table.as_bytes(), records(found)).unwrap()
 }
 
 /// Whether a zone may read a file, and whether it may write it.

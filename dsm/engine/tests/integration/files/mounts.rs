@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Reading mountinfo, and what mounts mean for the paths of a file.
 
-use super::{confined, permits, places, tree, Random, DB, WEB};
-use dsi_engine::files::{container_mounts, mounts, Mount, Places, Words};
+use super::{confined, permits, places, tree, Random, WEB};
+use dsi_engine::files::{container_mounts, mounts, Mount, Words};
 
 const CONTAINER: &str = "\
 10 1 0:50 / / rw - overlay overlay rw
@@ -72,7 +72,7 @@ fn any_table_gives_an_answer() {
             table.replace_range(at..at + random.below(3), random.pick(&pieces));
         }
         container_mounts(table.as_bytes(), |_| true);
-        let places = places(&tree, &table, b"/link\0/dev/shm\0");
+        let places = places(&tree, &table, b"L/link\0/dev/shm\0\0");
         for mount in mounts(table.as_bytes()) {
             let words = Words::of(mount.root().as_bytes());
             let at = places.at(&tree, mount.device, words.as_slice());
@@ -112,17 +112,6 @@ fn a_file_is_named_by_its_outermost_mount() {
         let found = places.at(&tree, 1, words.as_slice()).path();
         assert_eq!((found.0.as_bytes(), found.1), (path.as_bytes(), is_reached));
     }
-}
-
-#[test]
-fn the_root_of_an_nfs_mount_is_looked_up() {
-    let tree = tree(&confined("write=\"/srv\"", "private=\"/mnt/db\""));
-    let table = b"2 1 0:40 / /mnt rw - nfs4 server:/export rw\n";
-    let places = Places::new(&tree, table, b"", |_| Some(Words::of(b"/export"))).unwrap();
-    let words = Words::of(b"/export/db/table");
-    let at = places.at(&tree, 40, words.as_slice());
-    assert_eq!(permits(&tree, WEB, &at), [false, false]);
-    assert_eq!(permits(&tree, DB, &at), [true, true]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use super::{confined, permits, tree, DB, WEB};
 use dsi_engine::files::{is_canonical, is_within, PathBuf, MAX_LEVELS, MAX_PATH};
-use dsp_schema::model::FilePath;
+use dsp_schema::policy::FilePath;
 
 #[test]
 fn a_canonical_path_has_one_spelling_and_is_within_the_limits() {

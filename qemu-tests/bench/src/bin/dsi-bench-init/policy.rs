@@ -1,8 +1,8 @@
 //! The benchmark's policy, in the short form with ports or in the long form.
 
 use dsi_engine::ScId;
-use dsp_schema::model::{Ends, Permissions, ProcessFilter, Rule, RuleBody};
-use dsp_schema::{CompileInput, Document, Nodes, Policy, Zones};
+use dsp_schema::policy::{Body, Class, Ends, Permission, Permissions, ProcessFilter, Rule};
+use dsp_schema::{CompileInput, Policy, Zones};
 
 use crate::full::{CLUSTER, OURS, PORT, SERVERS, THEIRS};
 use crate::twin::Failure;
@@ -33,59 +33,36 @@ pub fn image(bystanders: Option<u32>, version: u64) -> Result<Vec<u8>, Failure> 
     let Some(bystanders) = bystanders else {
         return Ok(Policy::parse(NAME, document(BYSTANDERS)?.as_bytes())?.compile(&input)?);
     };
-    let mut policy = Document::parse(NAME, document(0)?.as_bytes())?;
+    let mut policy = Policy::parse(NAME, document(0)?.as_bytes())?;
     // A million rules are more XML than a document may have: they are added to what became of the document.
-    for index in 0..bystanders {
-        let place = policy.dsp.rules.len();
-        policy.dsp.rules.push(Rule {
-            id: u32::try_from(place)? + 1,
-            part: 0,
-            xml_id: None,
-            comment: None,
-            line: 0,
-            column: 0,
-            span: 0..0,
-            condition: dsi_engine::Condition::NONE,
-            encrypted: false,
-            body: bystander(index),
-        });
+    let added = (0..bystanders).map(|index| Rule::of(bystander(index)));
+    // File rules must stay last.
+    let place = policy
+        .rules
+        .partition_point(|rule| !matches!(rule.body, Body::Files { .. }));
+    policy.rules.splice(place..place, added);
+    for (id, rule) in (1..).zip(&mut policy.rules) {
+        rule.id = id;
     }
     Ok(policy.compile(&input)?)
 }
 
 /// A rule between two of the bystanders' zones; half of them are network permissions, which each packet asks for.
-fn bystander(index: u32) -> RuleBody {
+fn bystander(index: u32) -> Body {
     let (from, to) = (
         ScId(BYSTANDER + index % ZONES),
         ScId(BYSTANDER + index / ZONES),
     );
     let (source, target) = (Zones::one(from), Zones::one(to));
-    let source_nodes = Nodes::any();
+
     let permissions = Permissions { grant: 7, deny: 0 };
+    let ends = Ends::between(&source, &target);
+    let permission = |class| Body::Permission(Permission::new(class, ends, permissions));
     match index % 8 {
-        0..=3 => RuleBody::NetworkPermission {
-            ends: Ends {
-                source,
-                source_nodes,
-                target,
-                target_nodes: Nodes::any(),
-            },
-            place: None,
-            permissions,
-        },
-        4 | 5 => RuleBody::SocketPermission {
-            source,
-            source_nodes,
-            target,
-            permissions,
-        },
-        6 => RuleBody::ProcessPermission {
-            source,
-            source_nodes,
-            target,
-            permissions,
-        },
-        _ => RuleBody::Transition {
+        0..=3 => permission(Class::Network),
+        4 | 5 => permission(Class::Socket),
+        6 => permission(Class::Process),
+        _ => Body::Transition {
             parent: source,
             binary: target,
             new: to,

@@ -56,14 +56,6 @@ impl FileRole {
         (Self::Execute, "execute"),
     ];
 
-    /// The first three of [`Self::ATTRIBUTES`], which 1.0.0 had.
-    #[doc(hidden)]
-    pub const OF_PATHS: [(Self, &'static str); 3] = [
-        (Self::Private, "private"),
-        (Self::Write, "write"),
-        (Self::Read, "read"),
-    ];
-
     /// The role that sets a mode.
     pub const fn of(mode: FileMode) -> Self {
         match mode {

@@ -1,7 +1,7 @@
-//! A smoke run of the fuzz targets without a fuzzer: the committed corpus as it is, and a bounded number of seeded changes
+//! A smoke run of the fuzz targets in `proto/fuzz` without a fuzzer: the committed corpus as it is, and a bounded number of seeded changes
 //! to it. `make fuzz` looks further, with coverage.
 
-#[path = "../fuzz/delta.rs"]
+#[path = "../../../proto/fuzz/delta.rs"]
 mod delta;
 
 use std::fs;
@@ -15,7 +15,7 @@ const CHANGED: usize = 20_000;
 /// Shows a target its corpus, these seeds, and changes to both; how many of the unchanged ones it says yes to.
 fn smoke(target: &str, seeds: &[Vec<u8>], check: impl Fn(&[u8]) -> bool) -> usize {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("fuzz/corpus")
+        .join("../../proto/fuzz/corpus")
         .join(target);
     let mut paths: Vec<PathBuf> = fs::read_dir(&dir)
         .unwrap_or_else(|error| panic!("{}: {error}", dir.display()))
@@ -67,10 +67,10 @@ fn any_datagram_is_read_or_refused() {
 #[test]
 fn any_delta_gives_a_bounded_policy_or_none() {
     let seeds = [
-        include_str!("../../dsp-schema/examples/two-operators.xml"),
-        include_str!("../../dsp-schema/examples/two-operators-changed.xml"),
-        include_str!("../../dsp-schema/examples/two-operators-permissive.xml"),
-        include_str!("../../dsp-schema/examples/conditions.xml"),
+        include_str!("../../../dsp-schema/examples/two-operators.xml"),
+        include_str!("../../../dsp-schema/examples/two-operators-changed.xml"),
+        include_str!("../../../dsp-schema/examples/two-operators-permissive.xml"),
+        include_str!("../../../dsp-schema/examples/conditions.xml"),
     ]
     .map(|source| {
         let next = delta::policy(2, source);
