@@ -23,7 +23,7 @@ pub mod policy;
 pub mod text;
 
 pub use compile::{CompileError, CompileInput};
-pub use diagnostics::{DiagnosticKind, Diagnostics, Position, Source};
+pub use diagnostics::{Diagnostics, Position, Source};
 pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, UNSELECTED, XSD};
 pub use parse::IncrementalPolicy;
 pub use policy::{Defaults, Names, Nodes, Policy, Zones};

@@ -2,7 +2,7 @@
 //! Finds rules that contradict each other. Each error is reported at the later rule and points to the earlier one.
 
 use super::{containers, nodes, workloads};
-use crate::diagnostics::{Collector, DiagnosticKind, Report};
+use crate::diagnostics::{Collector, Problem};
 use crate::policy::{Body, Class, Peers, Permissions, Rule, Zones};
 use dsi_engine::{NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission};
 use std::collections::{HashMap, HashSet};
@@ -83,7 +83,9 @@ fn accesses(rules: &[&Rule], faults: &mut Collector) {
             .entry((rule.part, rule.condition, lists))
             .or_insert((it.allow, rule));
         if allow != it.allow {
-            let fault = Report::of(DiagnosticKind::AllowAndDeny, rule.span.clone());
+            let message = "contradictory rules: the same traffic is allowed and denied";
+            let help = "remove one of the two, or narrow the <deny> to make it an exception";
+            let fault = Problem::new("grant-and-deny", message, help).at(rule.span.clone());
             faults.push(fault.with(first.span.clone(), OTHER));
         }
     }
@@ -125,17 +127,23 @@ fn permissions(rules: &[&Rule], faults: &mut Collector) {
             if both == 0 {
                 continue;
             }
-            let permissions = names
+            let permissions: Vec<_> = names
                 .iter()
                 .filter(|(_, bit)| both & bit != 0)
                 .map(|(name, _)| *name)
                 .collect();
             let empty = |p: Permissions| p.grant == 0 && p.deny == all;
-            let kind = DiagnosticKind::GrantAndDeny {
-                permissions,
-                empty: empty(own) || empty(other),
+            let message = format!(
+                "contradictory rules: {} is granted and denied",
+                permissions.join(", ")
+            );
+            let help = if empty(own) || empty(other) {
+                "a rule without <grant> and <deny> denies every permission; remove that rule or the grant"
+            } else {
+                "remove the permission from the <grant> or from the <deny>"
             };
-            let mut fault = Report::of(kind, rule.span.clone());
+            let problem = Problem::new("grant-and-deny", message, help);
+            let mut fault = problem.at(rule.span.clone());
             if other_rule.id != rule.id {
                 fault = fault.with(other_rule.span.clone(), OTHER);
             }
@@ -173,14 +181,18 @@ fn transitions(rules: &[&Rule], faults: &mut Collector) {
             for binary in binary.iter() {
                 let (other, first) = *seen.entry((parent, binary, whose)).or_insert((new.0, rule));
                 if other != new.0 && against.insert(first.id) {
-                    let kind = DiagnosticKind::TwoTransitions {
-                        parent: parent.0,
-                        binary: binary.0,
-                        new: new.0,
-                        other,
-                    };
-                    faults
-                        .push(Report::of(kind, rule.span.clone()).with(first.span.clone(), OTHER));
+                    let message = format!(
+                        "contradictory rules: a process of ScID {} that executes a binary of ScID {} becomes {} here \
+                         and {other} elsewhere",
+                        parent.0, binary.0, new.0
+                    );
+                    let help = "keep one of the two rules";
+                    let problem = Problem::new("two-transitions", message, help);
+                    faults.push(
+                        problem
+                            .at(rule.span.clone())
+                            .with(first.span.clone(), OTHER),
+                    );
                 }
             }
         }
@@ -227,13 +239,16 @@ fn labels(rules: &[&Rule], faults: &mut Collector) {
                 } else {
                     (other, new)
                 };
-                let kind = DiagnosticKind::TwoLabels {
-                    protocol: name,
-                    port: first,
-                    new,
-                    other,
-                };
-                faults.push(Report::of(kind, later.span.clone()).with(earlier.span.clone(), OTHER));
+                let message = format!(
+                    "contradictory rules: sockets of {name} port {first} get ScID {new} here and {other} elsewhere"
+                );
+                let help = "keep one of the two rules";
+                let problem = Problem::new("two-labels", message, help);
+                faults.push(
+                    problem
+                        .at(later.span.clone())
+                        .with(earlier.span.clone(), OTHER),
+                );
             }
             let this = (last, new, rule);
             match furthest {

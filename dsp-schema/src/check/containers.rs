@@ -5,14 +5,13 @@
 //! delegation, and delegations are disjoint, so selectors of two parts never match the same container. A selector of
 //! the main document whose scope lies within a delegation keeps its containers: the part cannot outrank or tie it.
 
-use crate::diagnostics::{Collector, ContainerError, DiagnosticKind, Report, shown};
+use crate::diagnostics::{Collector, Problem, shown};
 use crate::policy::{Body, ContainerSelector, Part, Policy, Rule};
 use dsi_engine::ScId;
 use dsi_engine::container::pattern::{matches, overlap};
 use dsi_engine::container::{Requirement, Selector};
 use dsi_engine::image::ContainerEntry;
 use std::collections::HashMap;
-use std::ops::Range;
 
 /// The maximum number of container selectors in a policy.
 pub(crate) const MAX_SELECTORS: usize = ContainerEntry::MAX_COUNT as usize;
@@ -40,8 +39,9 @@ fn selector(rule: &Rule) -> Option<(&Rule, ScId, &ContainerSelector)> {
     }
 }
 
-fn error(error: ContainerError, span: &Range<usize>) -> Report {
-    Report::of(DiagnosticKind::Container(error), span.clone())
+fn too_many(what: &str, most: usize) -> Problem {
+    let message = format!("the policy has more than {most} {what}");
+    Problem::new("too-many", message, "merge them into patterns with *")
 }
 
 /// Reports identical selectors in two zones, and the first selector beyond the limit.
@@ -50,12 +50,15 @@ pub(super) fn ties(rules: &[&Rule], faults: &mut Collector) {
     for (rule, zone, selector) in rules.iter().filter_map(|rule| selector(rule)) {
         let (other, first) = *seen.entry((selector, rule.apart())).or_insert((zone, rule));
         if other != zone {
-            let tie = error(ContainerError::Tie, &rule.span);
+            let message = "two zones select the same containers";
+            let help =
+                "remove one of the two, or distinguish them by container, image or k8s_labels";
+            let tie = Problem::new("workload-tie", message, help).at(rule.span.clone());
             faults.push(tie.with(first.span.clone(), "the other workload"));
         }
         if seen.len() > MAX_SELECTORS {
-            let (what, most) = ("container selectors", MAX_SELECTORS);
-            return faults.push(error(ContainerError::TooMany { what, most }, &rule.span));
+            return faults
+                .push(too_many("container selectors", MAX_SELECTORS).at(rule.span.clone()));
         }
     }
 }
@@ -70,7 +73,10 @@ pub(super) fn engines(policy: &Policy, found: &mut Collector) {
             && let name = selector.whose.name.trim_start_matches("/system.slice/")
             && let Some(unit) = ENGINES.into_iter().find(|unit| *unit == name)
         {
-            found.push(error(ContainerError::EngineInZone { unit }, &rule.span));
+            let message =
+                format!("containers that {unit} starts inherit this zone, whatever selects them");
+            let help = "remove this workload; container selectors apply only if the engine runs in default";
+            found.push(Problem::new("engine-in-zone", message, help).at(rule.span.clone()));
         }
     }
 }
@@ -81,7 +87,7 @@ pub(super) fn repeated(policy: &Policy, found: &mut Collector) {
     for (rule, _, selector) in policy.rules.iter().filter_map(selector) {
         let first = *seen.entry((selector, rule.body.limits())).or_insert(rule);
         if first.id != rule.id {
-            let warning = Report::of(DiagnosticKind::Repeated, rule.span.clone());
+            let warning = Problem::repeated_rule().at(rule.span.clone());
             found.push(warning.with(first.span.clone(), "the earlier rule"));
         }
     }
@@ -114,18 +120,26 @@ pub(super) fn delegated(policy: &Policy, faults: &mut Collector) {
             let view = selector.view();
             let rank = view.rank();
             if !is_within(selector, part) {
-                let kind = ContainerError::NotDelegated {
-                    found: scope(selector),
-                    part: part.name.clone(),
-                };
-                let beyond = error(kind, &rule.span);
+                let message = format!(
+                    "{} may not select containers by {}",
+                    part.name,
+                    scope(selector)
+                );
+                let help = "a part needs a k8s_namespace within the k8s_namespaces of its <include>, or else a \
+                            container within its containers; add it there, or move the <zone> to the main document";
+                let beyond = Problem::new("not-delegated", message, help).at(rule.span.clone());
                 faults.push(beyond.with(part.span.clone(), "the part's delegation"));
             } else if let Some((other, ..)) = kept
                 .iter()
                 .find(|(_, other, its)| rank >= *its && may_overlap(&view, other))
             {
-                let part = part.name.clone();
-                let outranks = error(ContainerError::Outranks { part }, &rule.span);
+                let message = format!(
+                    "{} may not select containers that the main document selects",
+                    part.name
+                );
+                let help =
+                    "narrow this workload so that it excludes them, or remove the main document's";
+                let outranks = Problem::new("not-delegated", message, help).at(rule.span.clone());
                 faults.push(outranks.with(other.span.clone(), "the main document's workload"));
             }
         }
@@ -143,18 +157,22 @@ fn are_disjoint(
     let mut are_disjoint = true;
     for part in &policy.parts {
         if earlier.len() + patterns(part).len() > MAX_DELEGATED {
-            let (what, most) = ("delegated patterns of one kind", MAX_DELEGATED);
-            faults.push(error(ContainerError::TooMany { what, most }, &part.span));
+            faults.push(
+                too_many("delegated patterns of one kind", MAX_DELEGATED).at(part.span.clone()),
+            );
             return false;
         }
         for own in patterns(part) {
             if let Some((theirs, other)) = earlier.iter().find(|(theirs, _)| overlap(own, theirs)) {
-                let patterns = [shown(theirs), shown(own)];
-                let kind = ContainerError::DelegatedTwice {
-                    attribute,
-                    patterns,
-                };
-                faults.push(error(kind, &part.span).with(other.span.clone(), "the other part"));
+                let [theirs, own] = [theirs, own].map(|pattern| shown(pattern));
+                let message = format!("the {attribute} of two parts overlap: {theirs} and {own}");
+                let help = "narrow the patterns so that no name matches both";
+                let problem = Problem::new("delegated-twice", message, help);
+                faults.push(
+                    problem
+                        .at(part.span.clone())
+                        .with(other.span.clone(), "the other part"),
+                );
                 are_disjoint = false;
             }
         }

@@ -2,7 +2,7 @@
 //! Checks that the rules of a part stay within what its `<include>` delegates. A part can grant access only to its own
 //! zones.
 
-use crate::diagnostics::{Collector, DiagnosticKind, Report};
+use crate::diagnostics::{Collector, Problem, zone_in_words};
 use crate::policy::{Access, Body, Class, Part, Permission, Policy, Zones};
 use dsi_engine::ScId;
 
@@ -15,41 +15,41 @@ pub(crate) fn faults(policy: &Policy, faults: &mut Collector) {
             continue;
         };
         // Encryption moves other zones' traffic into the tunnel too, and needs image version 7 on every node.
-        let encryption = rule.encrypted.then(|| DiagnosticKind::NotDelegated {
-            what: "a rule that requires encryption".to_owned(),
-        });
-        if let Some(kind) = encryption.or_else(|| beyond(&given, part, &rule.body)) {
+        let encryption = rule
+            .encrypted
+            .then(|| Problem::not_delegated("a rule that requires encryption"));
+        if let Some(problem) = encryption.or_else(|| beyond(&given, part, &rule.body)) {
             let granted = part.span.clone();
-            faults.push(Report::of(kind, rule.span.clone()).with(granted, "the part's delegation"));
+            faults.push(
+                problem
+                    .at(rule.span.clone())
+                    .with(granted, "the part's delegation"),
+            );
         }
     }
 }
 
 /// The error for a rule that exceeds its part's delegation. `given` holds the zones that are delegated to any part.
-fn beyond(given: &Zones, part: &Part, body: &Body) -> Option<DiagnosticKind> {
+fn beyond(given: &Zones, part: &Part, body: &Body) -> Option<Problem> {
     let own = &part.zones;
     let not_own = |zones: &Zones| {
         zones
             .minus(own)
             .first()
-            .map(|found| DiagnosticKind::NotOwn {
-                found: found.0,
-                part: part.name.clone(),
-            })
+            .map(|found| Problem::not_own(found.0, &part.name))
     };
     match body {
-        Body::SocketLabel { .. } | Body::Hosting { .. } => Some(DiagnosticKind::NotDelegated {
-            what: format!("a <{}>", body.kind()),
-        }),
+        Body::SocketLabel { .. } | Body::Hosting { .. } => {
+            Some(Problem::not_delegated(&format!("a <{}>", body.kind())))
+        }
         Body::Permission(Permission {
             class: Class::System,
             ends,
             permissions,
             ..
         }) => not_own(&ends.source).or_else(|| {
-            (permissions.grant != 0).then(|| DiagnosticKind::NotDelegated {
-                what: "a grant of system permissions".to_owned(),
-            })
+            (permissions.grant != 0)
+                .then(|| Problem::not_delegated("a grant of system permissions"))
         }),
         Body::Transition {
             parent,
@@ -73,15 +73,15 @@ fn beyond(given: &Zones, part: &Part, body: &Body) -> Option<DiagnosticKind> {
         | Body::Container { .. }
         | Body::Program { .. }
         | Body::Files { .. } => None,
-        Body::Zone { nodes, .. } => (!nodes.is_any()).then(|| DiagnosticKind::NotDelegated {
-            what: "the nodes attribute of a <zone>".to_owned(),
-        }),
+        Body::Zone { nodes, .. } => {
+            (!nodes.is_any()).then(|| Problem::not_delegated("the nodes attribute of a <zone>"))
+        }
         Body::Access(access) => access_beyond(given, part, access),
     }
 }
 
 /// The same for an `<allow>` or a `<deny>`. Ports, addresses and names make no difference, so the rule is not expanded.
-fn access_beyond(given: &Zones, part: &Part, access: &Access) -> Option<DiagnosticKind> {
+fn access_beyond(given: &Zones, part: &Part, access: &Access) -> Option<Problem> {
     let Access {
         from, to, traffic, ..
     } = access;
@@ -108,7 +108,7 @@ fn between(
     target: &Zones,
     grants: bool,
     network: bool,
-) -> Option<DiagnosticKind> {
+) -> Option<Problem> {
     let own = &part.zones;
     let other = match (own.covers(source), own.covers(target)) {
         (true, true) => return None,
@@ -116,10 +116,7 @@ fn between(
         (false, true) => source,
         (false, false) => {
             let found = source.minus(own).first().unwrap_or(ScId::DEFAULT);
-            return Some(DiagnosticKind::NotOwn {
-                found: found.0,
-                part: part.name.clone(),
-            });
+            return Some(Problem::not_own(found.0, &part.name));
         }
     };
     if !grants {
@@ -129,8 +126,16 @@ fn between(
     if network && let Some(reach) = &part.reach {
         main = main.minus(reach);
     }
-    main.first().map(|found| DiagnosticKind::OutOfReach {
-        found: found.0,
-        network,
+    main.first().map(|found| {
+        let message = format!(
+            "{} belongs to the main document, which does not let this part reach it",
+            zone_in_words(found.0)
+        );
+        let help = if network {
+            "add it to reach=\"...\" in the <include>, or move the rule to the main document"
+        } else {
+            "move the rule to the main document; reach applies only to network traffic"
+        };
+        Problem::new("out-of-reach", message, help)
     })
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Checks of file rules against each other and against what is delegated, and the warnings about them.
 
-use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Report};
+use crate::diagnostics::{Collector, Diagnostics, Problem, Report};
 use crate::policy::{FilePath, ListedPath, Policy, Rule};
 use dsi_engine::ScId;
 use dsi_engine::files::{AREAS, Area, is_within};
@@ -37,10 +37,7 @@ pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
             true => ("paths and modes of files", FileEntry::MAX_COUNT),
             false => ("bytes in the paths of file rules", MAX_PATH_BYTES),
         };
-        return faults.push(Report::of(
-            DiagnosticKind::TooMany { what, most },
-            policy.root.clone(),
-        ));
+        return faults.push(Problem::too_many(what, most).at(policy.root.clone()));
     }
     let mut private: HashMap<&FilePath, (&Rule, ScId, &ListedPath)> = HashMap::new();
     for (rule, zone, listed) in policy
@@ -51,12 +48,12 @@ pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
         let (path, span) = (&listed.path, listed.span.clone());
         if first != zone {
             let help = "keep it private in one zone, and list it under write or read in the other";
-            let report = Report::new(
+            let report = Problem::new(
                 "private-twice",
                 format!("{path} is private to two zones"),
                 help,
-                span,
-            );
+            )
+            .at(span);
             faults.push(report.with(other.span.clone(), "the other zone's"));
         } else if let Some(needed) = SYSTEM
             .iter()
@@ -65,12 +62,14 @@ pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
             let message = format!(
                 "{path} cannot be private, because it holds {needed}, which is not one service's"
             );
-            faults.push(Report::new(
-                "private-system",
-                message,
-                "name the service's own directory in it",
-                span,
-            ));
+            faults.push(
+                Problem::new(
+                    "private-system",
+                    message,
+                    "name the service's own directory in it",
+                )
+                .at(span),
+            );
         }
     }
     delegation(policy, &private, faults);
@@ -95,12 +94,7 @@ fn delegation(
             let mut above = path.ancestors().filter_map(|it| owners.get(&it));
             let other = above.find(|owner| **owner != number);
             if let Some(other) = other.and_then(|other| policy.parts.get(other - 1)) {
-                let fault = Report::of(
-                    DiagnosticKind::DelegatedTwice {
-                        found: path.to_string(),
-                    },
-                    part.span.clone(),
-                );
+                let fault = Problem::delegated_twice(&path.to_string()).at(part.span.clone());
                 faults.push(fault.with(other.span.clone(), "the other part"));
             }
         }
@@ -135,12 +129,12 @@ fn delegation(
                 "have the main document add it to the part's delegation: <include paths=\"{path}\" ...>"
             ),
         };
-        let report = Report::new(
+        let report = Problem::new(
             "not-delegated",
             format!("{path} is not delegated to {}", part.name),
             help,
-            span.clone(),
-        );
+        )
+        .at(span.clone());
         faults.push(report.with(part.span.clone(), "the part's delegation"));
     }
 }
@@ -154,12 +148,7 @@ pub(crate) fn separator_report(
         "separate paths with spaces; if a name really ends in '{separator}', write \\x{:02x}",
         u32::from(separator)
     );
-    Report::new(
-        code,
-        format!("'{separator}' does not separate paths"),
-        help,
-        span,
-    )
+    Problem::new(code, format!("'{separator}' does not separate paths"), help).at(span)
 }
 
 impl Policy {
@@ -216,7 +205,7 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
             );
             let help =
                 "list only the files that the service needs, or trust this zone as you trust root";
-            found.push(Report::new("way-out", message, help, span.clone()));
+            found.push(Problem::new("way-out", message, help).at(span.clone()));
         }
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The errors and warnings about rules with `names`.
 
-use crate::diagnostics::{Collector, Report};
+use crate::diagnostics::{Collector, Problem};
 use crate::policy::{Access, Body, Class, Policy, Rule, Zones, expand::stored_network};
 use dsi_engine::host::{DNS_PORT, required_prefix};
 use dsi_engine::image::{HostGrant, MAX_LEN};
@@ -43,7 +43,7 @@ pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
             continue;
         };
         let help = "replace names with a wildcard, or ports with a range";
-        let report = Report::new("too-many-names", message, help, rule.span.clone());
+        let report = Problem::new("too-many-names", message, help).at(rule.span.clone());
         return faults.push(report);
     }
 }
@@ -71,14 +71,12 @@ fn public_suffixes(rule: &Rule, access: &Access, found: &mut Collector) {
             suffix.is_some_and(|it| it.is_known() && it.as_bytes() == name.as_bytes())
         };
         if is_public(name) || is_public(&format!("a.{name}")) {
-            found.push(Report::new(
-                "public-suffix",
-                format!(
-                    "anyone can get a name under {name}, so *.{name} lets data leave to anyone"
-                ),
-                format!("name your own part of it, such as example.{name} or *.example.{name}"),
-                rule.span.clone(),
-            ));
+            let message = format!(
+                "anyone can get a name under {name}, so *.{name} lets data leave to anyone"
+            );
+            let help =
+                format!("name your own part of it, such as example.{name} or *.example.{name}");
+            found.push(Problem::new("public-suffix", message, help).at(rule.span.clone()));
         }
     }
 }
@@ -91,14 +89,11 @@ fn closed_networks(rule: &Rule, access: &Access, found: &mut Collector) {
         network.1 != 0 && [Address(high, low), last].map(required_prefix) == [None; 2]
     };
     if let Some((address, bits)) = access.to.networks.iter().find(is_closed) {
-        found.push(Report::new(
-            "idle-names",
-            format!(
-                "no name opens {address}/{bits}: it is a loopback, link-local or multicast range"
-            ),
-            "allow it in a rule without names",
-            rule.span.clone(),
-        ));
+        let message = format!(
+            "no name opens {address}/{bits}: it is a loopback, link-local or multicast range"
+        );
+        let help = "allow it in a rule without names";
+        found.push(Problem::new("idle-names", message, help).at(rule.span.clone()));
     }
 }
 
@@ -150,7 +145,7 @@ fn unresolved(policy: &Policy, found: &mut Collector) {
             ),
         };
         let message = format!("{name} has names, but may reach no resolver whose answers count");
-        found.push(Report::new("no-resolver", message, help, rule.span.clone()));
+        found.push(Problem::new("no-resolver", message, help).at(rule.span.clone()));
     }
 }
 

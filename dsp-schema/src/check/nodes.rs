@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Checks of the rules that are limited to some nodes.
 
-use crate::diagnostics::{Collector, Report};
+use crate::diagnostics::{Collector, Problem, Report};
 use crate::policy::{Body, Class, Policy, Rule};
 use dsi_engine::ScId;
 use dsi_engine::image::MAX_BUCKET_LEN;
@@ -40,12 +40,9 @@ pub(super) fn ties(rules: &[&Rule], faults: &mut Collector) {
         let mut furthest = ranges[0];
         for range @ (first, last, zone, rule) in ranges {
             if first <= furthest.1 && zone != furthest.2 {
-                let report = Report::new(
-                    "workload-tie",
-                    format!("two zones have this selector on node {first}"),
-                    "list each node in only one of them",
-                    rule.span.clone(),
-                );
+                let message = format!("two zones have this selector on node {first}");
+                let help = "list each node in only one of them";
+                let report = Problem::new("workload-tie", message, help).at(rule.span.clone());
                 faults.push(report.with(furthest.3.span.clone(), "the other workload"));
                 break;
             }
@@ -81,12 +78,12 @@ pub(super) fn node_ports(policy: &Policy, found: &mut Collector) {
         let mut named = ends.into_iter().flatten().filter(|(_, on)| !on.is_any());
         if let Some(zone) = named.find_map(|(zones, _)| zones.first()) {
             let zone = names.spell_context(zone.0);
-            found.push(Report::new(
-                "stops-node-ports",
-                format!("this rule names nodes of {zone}, so no node forwards that zone's traffic between two others"),
-                "instead of a NodePort, use a ClusterIP or externalTrafficPolicy: Local; or give these nodes their own zone",
-                rule.span.clone(),
-            ));
+            let message = format!(
+                "this rule names nodes of {zone}, so no node forwards that zone's traffic between two others"
+            );
+            let help = "instead of a NodePort, use a ClusterIP or externalTrafficPolicy: Local; or give these nodes \
+                        their own zone";
+            found.push(Problem::new("stops-node-ports", message, help).at(rule.span.clone()));
         }
     }
 }
@@ -94,12 +91,9 @@ pub(super) fn node_ports(policy: &Policy, found: &mut Collector) {
 /// The error for the first selector or pair of zones that has more limited rules than the kernel scans.
 pub(super) fn crowded(policy: &Policy, rules: &[&Rule]) -> Option<Report> {
     let report = |what: String, rule: &Rule| {
-        Report::new(
-            "too-many-node-rules",
-            format!("more than {MOST_ALIKE} {what} name nodes"),
-            "merge them by listing their nodes together",
-            rule.span.clone(),
-        )
+        let message = format!("more than {MOST_ALIKE} {what} name nodes");
+        let help = "merge them by listing their nodes together";
+        Problem::new("too-many-node-rules", message, help).at(rule.span.clone())
     };
     let (mut selectors, mut counts) = (HashMap::new(), HashMap::<_, u32>::new());
     for rule in rules.iter().filter(|rule| rule.is_limited()) {

@@ -2,7 +2,7 @@
 //! What the rules with `protocols` mean for each zone, and the warnings about them.
 
 use super::consent::Sides;
-use crate::diagnostics::{Collector, DiagnosticKind, Report};
+use crate::diagnostics::{Collector, Problem};
 use crate::policy::{Access, Body, Class, Peers, Permission, Piece, Policy, Rule, Zones};
 use dsi_engine::outside::Address;
 use dsi_engine::protocols::{SCTP, VRRP};
@@ -155,12 +155,11 @@ pub(super) fn errors(policy: &Policy, faults: &mut Collector) {
         .retain(|effect| !effect.allow && effect.peer == Peer::Nodes && effect.rule.is_limited());
     effects.dedup_by_key(|effect| effect.rule.id);
     for effect in effects {
-        faults.push(Report::new(
-            "unlabelled-protocols",
-            "this deny cannot be limited to some nodes, because its zones may also exchange protocols without labels",
-            "remove from_nodes and to_nodes, or list the traffic that it denies with tcp, udp and unix",
-            effect.rule.span.clone(),
-        ));
+        let message = "this deny cannot be limited to some nodes, because its zones may also exchange protocols \
+                       without labels";
+        let help = "remove from_nodes and to_nodes, or list the traffic that it denies with tcp, udp and unix";
+        faults
+            .push(Problem::new("unlabelled-protocols", message, help).at(effect.rule.span.clone()));
     }
 }
 
@@ -222,12 +221,10 @@ pub(super) fn warnings(policy: &Policy, sides: &Sides<'_>, found: &mut Collector
 /// Suggests `sctp` for each rule that has SCTP among its `protocols`.
 pub(super) fn suggestions(policy: &Policy, found: &mut Collector) {
     for (rule, _) in with_protocols(policy).filter(|(_, it)| it.traffic.protocols.contains(&SCTP)) {
-        found.push(Report::new(
-            "sctp-without-ports",
-            "protocols=\"sctp\" checks neither the port nor the zone at the other end",
-            "once all nodes are upgraded, list the servers' ports instead, as in sctp=\"3868\"",
-            rule.span.clone(),
-        ));
+        let message = "protocols=\"sctp\" checks neither the port nor the zone at the other end";
+        let help =
+            "once all nodes are upgraded, list the servers' ports instead, as in sctp=\"3868\"";
+        found.push(Problem::new("sctp-without-ports", message, help).at(rule.span.clone()));
     }
 }
 
@@ -287,14 +284,14 @@ fn without_effect(policy: &Policy, found: &mut Collector) {
             _ => continue,
         };
         let span = rule.span.clone();
-        found.push(Report::new("idle-protocols", message, help, span));
+        found.push(Problem::new("idle-protocols", message, help).at(span));
     }
 }
 
 /// Warns of denies between zones and of required encryption, which both depend on labels.
 fn without_labels(policy: &Policy, effects: &[Effect<'_>], found: &mut Collector) {
     let mut warn = |rule: &Rule, message: &str, help: &str, grant: Option<&Rule>| {
-        let report = Report::new("unlabelled-protocols", message, help, rule.span.clone());
+        let report = Problem::new("unlabelled-protocols", message, help).at(rule.span.clone());
         found.push(match grant {
             Some(grant) => report.with(grant.span.clone(), "the grant of protocols"),
             None => report,
@@ -396,9 +393,8 @@ fn overridden(effects: &[Effect<'_>], found: &mut Collector) {
     for grants in effects.chunk_by(|a, b| a.rule.id == b.rule.id) {
         let spans: Option<Vec<_>> = grants.iter().map(&mut deny_of).collect();
         if let Some(span) = spans.and_then(|spans| spans.into_iter().next()) {
-            let permissions = vec!["protocols"];
-            let kind = DiagnosticKind::Shadowed { permissions };
-            let warning = Report::of(kind, grants[0].rule.span.clone());
+            let problem = Problem::shadowed(&["protocols"]);
+            let warning = problem.at(grants[0].rule.span.clone());
             found.push(warning.with(span, "the deny, which applies in both directions"));
         }
     }

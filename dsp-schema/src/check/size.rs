@@ -2,7 +2,7 @@
 //! Checks that the rules fit in an image, and that no pair of zones has more port ranges than the kernel scans.
 
 use super::consent::stored;
-use crate::diagnostics::{DiagnosticKind, Report};
+use crate::diagnostics::{Problem, Report};
 use crate::policy::{
     Class, Extent, Permissions, Policy, Rule,
     expand::{Merged, Placed},
@@ -34,12 +34,15 @@ fn fullest(policy: &Policy, placed: Merged<Placed>) -> Option<Report> {
         .filter_map(|same| same.get(MAX_BUCKET_LEN as usize))
         .min_by_key(|(.., rule)| rule & !CONDITIONAL)?;
     let names = policy.names();
-    let kind = DiagnosticKind::TooManyPorts {
-        source: names.spell_context(placed.tuple.source.0),
-        target: names.spell_context(placed.tuple.target.0),
-    };
+    let message = format!(
+        "with this rule, {} -> {} has more than {MAX_BUCKET_LEN} port ranges",
+        names.spell_context(placed.tuple.source.0),
+        names.spell_context(placed.tuple.target.0)
+    );
+    let help = "merge ports into ranges like 8000-8099; the ranges of all rules of the pair count together";
+    let problem = Problem::new("too-many-ports", message, help);
     let rule = policy.rule(rule & !CONDITIONAL)?;
-    Some(Report::of(kind, rule.span.clone()))
+    Some(problem.at(rule.span.clone()))
 }
 
 /// The total of [`Extent::bytes`] for some rules.
@@ -54,12 +57,21 @@ impl Size {
         self.0 = [0, 1].map(|n| self.0[n].saturating_add(extent.bytes[n]));
         let bytes = self.0.into_iter().find(|it| *it > MAX_LEN as u128)?;
         let factors = extent.factors.into_iter();
-        let kind = DiagnosticKind::TooManyEntries {
-            parts: factors.clone().filter(|factor| *factor > 1).collect(),
-            combinations: factors.fold(1, |all: u128, it| all.saturating_mul(it.into())),
-            bytes,
+        let parts = factors.clone().filter(|factor| *factor > 1);
+        let parts = Vec::from_iter(parts.map(|factor| factor.to_string()));
+        let combinations = factors.fold(1, |all: u128, it| all.saturating_mul(it.into()));
+        let product = match parts.as_slice() {
+            [] | [_] => combinations.to_string(),
+            parts => format!("{} = {combinations}", parts.join(" x ")),
         };
-        Some(Report::of(kind, rule.span.clone()))
+        let message = format!(
+            "the rule expands to {product} combinations, which would grow the image to {bytes} bytes"
+        );
+        let help = format!(
+            "the kernel accepts at most {MAX_LEN} bytes; name fewer zones or nodes, or omit the nodes where any node \
+             is acceptable",
+        );
+        Some(Problem::new("too-many-entries", message, help).at(rule.span.clone()))
     }
 
     /// Takes away a rule that was added.

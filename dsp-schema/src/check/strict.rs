@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Checks of `execute` and `<program path>`, which say what a strict zone may run.
 
-use crate::diagnostics::{Collector, Report};
+use crate::diagnostics::{Collector, Problem};
 use crate::policy::{FilePath, ListedPath, Policy};
 use dsi_engine::ScId;
 use dsi_engine::files::{AREAS, Area, components, is_within};
@@ -21,12 +21,7 @@ pub(super) fn errors(policy: &Policy, faults: &mut Collector) {
                 mode.name()
             );
             let help = "set files=\"strict\" or \"strict-audit\" on the zone, or pin the program with sha256";
-            faults.push(Report::new(
-                "not-strict",
-                message,
-                help,
-                listed.span.clone(),
-            ));
+            faults.push(Problem::new("not-strict", message, help).at(listed.span.clone()));
         }
     }
 }
@@ -39,7 +34,7 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
                 "{path} is or holds an interpreter, which runs any script that the zone can read"
             );
             let help = "remove it, unless the service needs it";
-            found.push(Report::new("interpreter", message, help, span.clone()));
+            found.push(Problem::new("interpreter", message, help).at(span.clone()));
         }
     }
     let executed = policy.paths().filter(|(_, zone, it)| {
@@ -68,7 +63,7 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
         );
         let help = "whoever takes over the writer can run any program in this zone; if you can, install the programs \
                     from default, and list them under read";
-        let report = Report::new("execute-writable", message, help, span.clone());
+        let report = Problem::new("execute-writable", message, help).at(span.clone());
         found.push(match writer {
             Some((_, listed)) => report.with(listed.span.clone(), "the writable path"),
             None => report,

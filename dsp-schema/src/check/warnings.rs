@@ -5,7 +5,7 @@
 use super::conflicts::named;
 use super::consent::Sides;
 use super::{containers, workloads};
-use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Report, Source};
+use crate::diagnostics::{Collector, Diagnostics, Problem, Source, zone_in_words};
 use crate::input::{encoding, files};
 use crate::policy::{Body, Class, Nodes, Piece, Policy, Rule, Sets, Zones};
 use crate::text::rfc3339;
@@ -84,10 +84,12 @@ pub(super) fn source(name: &str, bytes: &[u8]) -> Source {
 /// Warns of expired rules.
 fn ended(policy: &Policy, now: u64, found: &mut Collector) {
     for rule in policy.rules.iter().filter(|r| r.condition.until <= now) {
-        let kind = DiagnosticKind::Ended {
-            until: rfc3339(u128::from(rule.condition.until)),
-        };
-        found.push(Report::of(kind, rule.span.clone()));
+        let message = format!(
+            "the rule has no effect: it expired at {}",
+            rfc3339(u128::from(rule.condition.until))
+        );
+        let help = "remove it, or set a later `until`";
+        found.push(Problem::new("ended-rule", message, help).at(rule.span.clone()));
     }
 }
 
@@ -104,12 +106,9 @@ fn unenforced(policy: &Policy, found: &mut Collector) {
     };
     for rule in policy.rules.iter().filter(is_enforcing) {
         if policy.mode == Mode::Permissive {
-            found.push(Report::new(
-                "zone-not-enforced",
-                "the zone is not enforced, because the whole policy is permissive",
-                "make the policy enforcing, and give the other zones mode=\"permissive\"",
-                rule.span.clone(),
-            ));
+            let message = "the zone is not enforced, because the whole policy is permissive";
+            let help = "make the policy enforcing, and give the other zones mode=\"permissive\"";
+            found.push(Problem::new("zone-not-enforced", message, help).at(rule.span.clone()));
         }
     }
 }
@@ -146,10 +145,9 @@ fn unused(policy: &Policy, found: &mut Collector) {
     let named = Zones::of(runs);
     for context in &policy.contexts {
         if context.zones().intersection(&named).is_empty() {
-            let kind = DiagnosticKind::UnusedContext {
-                name: context.name.clone(),
-            };
-            found.push(Report::of(kind, context.span.clone()));
+            let message = format!("no rule uses {}", context.name);
+            let help = "remove it, or add the missing rule";
+            found.push(Problem::new("unused-context", message, help).at(context.span.clone()));
         }
     }
     let zones = policy.groups.iter().map(|g| (g.used, &g.name, &g.span));
@@ -159,8 +157,9 @@ fn unused(policy: &Policy, found: &mut Collector) {
         .map(|g| (g.used, &g.name, &g.span));
     for (used, name, span) in zones.chain(nodes) {
         if !used {
-            let kind = DiagnosticKind::UnusedGroup { name: name.clone() };
-            found.push(Report::of(kind, span.clone()));
+            let message = format!("the group {name} is unused");
+            let help = "remove it, or add the missing rule";
+            found.push(Problem::new("unused-group", message, help).at(span.clone()));
         }
     }
 }
@@ -174,7 +173,7 @@ fn unused_sets(sets: &Sets, found: &mut Collector) {
     for (name, _, span) in addresses.chain(ports).filter(|(_, used, _)| !used) {
         let message = format!("the set {name} is never used");
         let help = "name it in a rule, or remove it";
-        found.push(Report::new("unused-set", message, help, span.clone()));
+        found.push(Problem::new("unused-set", message, help).at(span.clone()));
     }
 }
 
@@ -297,25 +296,29 @@ fn idle(policy: &Policy, found: &mut Collector) {
                 new.retain(|name| !permissions.contains(name));
                 permissions.extend(new);
             }
-            let kind = DiagnosticKind::Shadowed { permissions };
-            found.push(Report::of(kind, rule.span.clone()).with(by.span.clone(), "the deny"));
+            let problem = Problem::shadowed(&permissions);
+            found.push(
+                problem
+                    .at(rule.span.clone())
+                    .with(by.span.clone(), "the deny"),
+            );
         } else if let Some(first) = covers[0]
             .repeated
             .filter(|_| !rule.encrypted && by_all(|cover| cover.repeated.is_some()))
         {
             if is_named {
-                let report = Report::new(
-                    "idle-names",
-                    "names limits nothing here, because another rule allows this for any name",
-                    "remove or narrow that rule",
-                    rule.span.clone(),
-                );
+                let message =
+                    "names limits nothing here, because another rule allows this for any name";
+                let help = "remove or narrow that rule";
+                let report = Problem::new("idle-names", message, help).at(rule.span.clone());
                 found.push(report.with(first.span.clone(), "the wider rule"));
                 continue;
             }
-            let kind = DiagnosticKind::Repeated;
+            let problem = Problem::repeated_rule();
             found.push(
-                Report::of(kind, rule.span.clone()).with(first.span.clone(), "the earlier rule"),
+                problem
+                    .at(rule.span.clone())
+                    .with(first.span.clone(), "the earlier rule"),
             );
         }
     }
@@ -414,8 +417,12 @@ fn unhosted(policy: &Policy, found: &mut Collector) {
             _ => None,
         };
         if let Some(zone) = zone {
-            let kind = DiagnosticKind::Unhosted { found: zone.0 };
-            found.push(Report::of(kind, rule.span.clone()));
+            let message = format!(
+                "the rule has no effect: none of its nodes may host {}",
+                zone_in_words(zone.0)
+            );
+            let help = "correct the node, or add a <hosting> rule for it";
+            found.push(Problem::new("unhosted", message, help).at(rule.span.clone()));
         }
     }
 }
@@ -437,11 +444,9 @@ fn across(policy: &Policy, found: &mut Collector) {
             .flat_map(|a| to.iter().map(move |b| (*a, *b)))
             .find(|(a, b)| a != b);
         if let Some((from, to)) = pair {
-            let kind = DiagnosticKind::Across {
-                from: from.to_owned(),
-                to: to.to_owned(),
-            };
-            found.push(Report::of(kind, rule.span.clone()));
+            let message = format!("the rule lets zones of {from} reach zones of {to}");
+            let help = "ignore this if it is intended; otherwise write a separate rule for each operator's zones";
+            found.push(Problem::new("across-parts", message, help).at(rule.span.clone()));
         }
     }
 }
@@ -450,11 +455,14 @@ fn across(policy: &Policy, found: &mut Collector) {
 fn unanswered(policy: &Policy, sides: &Sides<'_>, found: &mut Collector) {
     for rule in policy.rules.iter().filter(|rule| rule.part != 0) {
         for ((part, class), bits) in sides.unanswered(rule) {
-            let kind = DiagnosticKind::Unanswered {
-                permissions: names(rule, class, bits),
-                part: policy.parts[part - 1].name.clone(),
-            };
-            found.push(Report::of(kind, rule.span.clone()));
+            let part = &policy.parts[part - 1].name;
+            let message = format!(
+                "the grant of {} has no effect on {part}, which has no matching grant",
+                names(rule, class, bits).join(", ")
+            );
+            let help =
+                format!("add the same grant to {part} or to the main document, or remove it");
+            found.push(Problem::new("unanswered-grant", message, help).at(rule.span.clone()));
         }
     }
 }

@@ -5,7 +5,7 @@
 //! selector is accepted if the claim with the highest precedence among those that contain it is the part's own. So no
 //! selector of a part outranks a claim of another file.
 
-use crate::diagnostics::{Collector, DiagnosticKind, Report};
+use crate::diagnostics::{Collector, Problem, Report};
 use crate::policy::{Body, Part, Policy, Rule, Selector};
 use dsi_engine::ScId;
 use dsi_engine::instance::{ANY_USER, Instance, Name};
@@ -25,7 +25,9 @@ pub(crate) fn ties(rules: &[&Rule], faults: &mut Collector) {
     for (rule, zone, selector) in rules.iter().filter_map(|rule| workload(rule)) {
         let (other, first) = *seen.entry((selector, rule.apart())).or_insert((zone, rule));
         if other != zone {
-            let fault = Report::of(DiagnosticKind::WorkloadTie, rule.span.clone());
+            let message = "two zones select the same processes";
+            let help = "remove one of the two, or distinguish them by user or path";
+            let fault = Problem::new("workload-tie", message, help).at(rule.span.clone());
             faults.push(fault.with(first.span.clone(), "the other workload"));
         }
     }
@@ -37,7 +39,7 @@ pub(crate) fn repeated(policy: &Policy, found: &mut Collector) {
     for (rule, _, selector) in policy.rules.iter().filter_map(workload) {
         let first = *seen.entry((selector, rule.body.limits())).or_insert(rule);
         if first.id != rule.id {
-            let fault = Report::of(DiagnosticKind::Repeated, rule.span.clone());
+            let fault = Problem::repeated_rule().at(rule.span.clone());
             found.push(fault.with(first.span.clone(), "the earlier rule"));
         }
     }
@@ -75,11 +77,10 @@ pub(crate) fn delegated(policy: &Policy, faults: &mut Collector) {
             (false, "a path alone".to_owned())
         };
         if !is_own {
-            let kind = DiagnosticKind::WorkloadNotDelegated {
-                found,
-                part: part.name.clone(),
-            };
-            let fault = Report::of(kind, rule.span.clone());
+            let message = format!("{} may not select processes by {found}", part.name);
+            let help = "a part selects by a unit, cgroup or user that its <include> lists in units, cgroups or \
+                        users, and that no other file claims; add it there, or move the <zone> to the main document";
+            let fault = Problem::new("not-delegated", message, help).at(rule.span.clone());
             faults.push(fault.with(part.span.clone(), "the part's delegation"));
         }
     }
@@ -111,7 +112,7 @@ fn shared_users(parts: &[Part], faults: &mut Collector) {
 }
 
 fn shared(found: String, part: &Part, other: &Part) -> Report {
-    let fault = Report::of(DiagnosticKind::DelegatedTwice { found }, part.span.clone());
+    let fault = Problem::delegated_twice(&found).at(part.span.clone());
     fault.with(other.span.clone(), "the other part")
 }
 

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! A diagnostic with its location, and the bounded, sorted list of a document's diagnostics.
 
-use super::kind::DiagnosticKind;
 use super::source::Source;
 use crate::text::escape_unprintable;
 use std::fmt;
@@ -21,7 +20,7 @@ pub struct Related {
 
 /// An error or warning, with its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+
 pub struct Report {
     /// A short name that never changes, for scripts.
     pub code: &'static str,
@@ -33,39 +32,36 @@ pub struct Report {
     pub span: Range<usize>,
     /// The other locations that it refers to.
     pub related: Vec<Related>,
-    /// The kind that the words were made from, if any.
-    pub(crate) kind: Option<Box<DiagnosticKind>>,
 }
 
-impl Report {
-    /// A report with the code, message and help of a kind.
-    pub(crate) fn of(kind: DiagnosticKind, span: Range<usize>) -> Self {
-        Self {
-            code: kind.code(),
-            message: kind.message(),
-            help: kind.help(),
-            span,
-            related: Vec::new(),
-            kind: Some(Box::new(kind)),
-        }
-    }
+/// An error or warning that has no location yet.
+pub(crate) struct Problem {
+    code: &'static str,
+    message: String,
+    help: String,
+}
 
-    pub(crate) fn new(
-        code: &'static str,
-        message: impl AsRef<str>,
-        help: impl AsRef<str>,
-        span: Range<usize>,
-    ) -> Self {
+impl Problem {
+    pub(crate) fn new(code: &'static str, message: impl AsRef<str>, help: impl AsRef<str>) -> Self {
         Self {
             code,
             message: escape_unprintable(message.as_ref()).into_owned(),
             help: escape_unprintable(help.as_ref()).into_owned(),
-            span,
-            related: Vec::new(),
-            kind: None,
         }
     }
 
+    pub(crate) fn at(self, span: Range<usize>) -> Report {
+        Report {
+            code: self.code,
+            message: self.message,
+            help: self.help,
+            span,
+            related: Vec::new(),
+        }
+    }
+}
+
+impl Report {
     pub(crate) fn with(mut self, span: Range<usize>, note: &'static str) -> Self {
         self.related.push(Related { span, note });
         self

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Quotes an invalid value in a message, and finds the known word that is closest to it.
 
-use super::kind::DiagnosticKind;
 use crate::language::MAX_NAME;
 
 /// The most characters of an invalid value that a message shows.
@@ -12,15 +11,6 @@ pub(crate) fn shown(text: &str) -> String {
         text.to_owned()
     } else {
         text.chars().take(SHOWN).chain("...".chars()).collect()
-    }
-}
-
-pub(crate) fn bad_word(what: &str, found: &str, known: &[&'static str]) -> DiagnosticKind {
-    DiagnosticKind::BadWord {
-        what: what.to_owned(),
-        found: shown(found),
-        nearest: nearest(found, known.iter().copied()),
-        known: known.to_vec(),
     }
 }
 

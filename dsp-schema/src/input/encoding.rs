@@ -5,7 +5,7 @@
 //! A byte order mark, or the first character of UTF-16, decides the encoding whatever the declaration says, because
 //! editors convert a file without updating its declaration. Otherwise the declaration decides, and without one it is UTF-8.
 
-use crate::diagnostics::{DiagnosticKind, Diagnostics, Report, Source, shown};
+use crate::diagnostics::{Diagnostics, Problem, Source, shown};
 use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 use std::ops::Range;
@@ -19,28 +19,31 @@ const BOM: char = '\u{feff}';
 /// # Errors
 /// The encoding is unknown, or the bytes are not text in it.
 pub fn decode<'b>(name: &str, bytes: &'b [u8]) -> Result<Cow<'b, str>, Diagnostics> {
-    let refuse = |text: &str, kind, span| {
-        Diagnostics::new(Source::new(name, text), vec![Report::of(kind, span)])
+    let refuse = |text: &str, problem: Problem, span| {
+        Diagnostics::new(Source::new(name, text), vec![problem.at(span)])
     };
-    let encoding = encoding_of(bytes).map_err(|(kind, label)| {
+    let encoding = encoding_of(bytes).map_err(|(problem, label)| {
         // The XML declaration is ASCII, so it can be shown although the file's encoding is unknown.
         let head = String::from_utf8_lossy(&bytes[..label.end]);
-        refuse(&head, kind, label)
+        refuse(&head, problem, label)
     })?;
     let Some(text) = encoding.decode_without_bom_handling_and_without_replacement(bytes) else {
         let (valid, offset) = valid_prefix(encoding, bytes);
-        let kind = match encoding == UTF_8 {
-            true => DiagnosticKind::NotUtf8 { offset },
-            false => DiagnosticKind::NotInEncoding {
-                offset,
-                encoding: encoding.name(),
-            },
+        let message = format!("invalid {} at byte {offset}", encoding.name());
+        let problem = if encoding == UTF_8 {
+            let help = "save the file as UTF-8, or declare its encoding: <?xml version=\"1.0\" encoding=\"windows-1252\"?>";
+            Problem::new("not-utf8", message, help)
+        } else {
+            let help = "save the file as UTF-8, and write encoding=\"UTF-8\"";
+            Problem::new("not-in-encoding", message, help)
         };
-        return Err(refuse(&valid, kind, valid.len()..valid.len()));
+        return Err(refuse(&valid, problem, valid.len()..valid.len()));
     };
     if let Some(offset) = text.find('\0') {
-        let kind = DiagnosticKind::Nul { offset };
-        return Err(refuse(&text[..offset], kind, offset..offset));
+        let message = format!("NUL character at byte {offset}");
+        let help = "save the file as UTF-8; this may be UTF-32, or not a text file";
+        let problem = Problem::new("nul-byte", message, help);
+        return Err(refuse(&text[..offset], problem, offset..offset));
     }
     Ok(match indented_declaration(&text) {
         Some([mark, space, declaration, rest]) => [mark, declaration, space, rest].concat().into(),
@@ -74,7 +77,7 @@ pub(crate) fn is_utf8(bytes: &[u8]) -> bool {
 }
 
 /// The encoding of a file, or what is wrong with the declared one and where its name is.
-fn encoding_of(bytes: &[u8]) -> Result<&'static Encoding, (DiagnosticKind, Range<usize>)> {
+fn encoding_of(bytes: &[u8]) -> Result<&'static Encoding, (Problem, Range<usize>)> {
     if let Some((encoding, _)) = Encoding::for_bom(bytes) {
         return Ok(encoding);
     }
@@ -97,11 +100,16 @@ fn encoding_of(bytes: &[u8]) -> Result<&'static Encoding, (DiagnosticKind, Range
                 && !bytes.is_ascii()
                 && std::str::from_utf8(bytes).is_ok() =>
         {
-            Err((DiagnosticKind::LooksLikeUtf8 { found }, label))
+            let message = format!(
+                "the document declares the encoding {found}, but its bytes look like UTF-8"
+            );
+            let help =
+                "write encoding=\"UTF-8\", or save the file in the encoding that it declares";
+            Err((Problem::new("looks-like-utf8", message, help), label))
         }
         // In encodings that are not ASCII-compatible, a reviewer could see markup that the parser does not.
         Some(encoding) if encoding.is_ascii_compatible() => Ok(encoding),
-        _ => Err((DiagnosticKind::Encoding { found }, label)),
+        _ => Err((Problem::unsupported_encoding(&found), label)),
     }
 }
 

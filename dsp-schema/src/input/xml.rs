@@ -4,7 +4,7 @@
 //! Input that would cost the parser too much memory or time is rejected before parsing. Input that this parser accepts
 //! and other XML parsers do not is rejected afterwards.
 
-use crate::diagnostics::{DiagnosticKind, NAMESPACES, Report, shown};
+use crate::diagnostics::{Problem, Report, shown};
 use crate::text::is_space;
 use roxmltree::{Document, Error, Node, ParsingOptions};
 use std::ops::Range;
@@ -34,15 +34,15 @@ pub(crate) enum Unread {
 }
 
 impl Unread {
-    fn fault(kind: DiagnosticKind, span: Range<usize>) -> Self {
-        Self::Report(Box::new(Report::of(kind, span)))
+    fn fault(problem: Problem, span: Range<usize>) -> Self {
+        Self::Report(Box::new(problem.at(span)))
     }
 }
 
 /// Parses a text that has at most `nodes_limit` XML nodes.
 pub(crate) fn read(text: &str, nodes_limit: u32) -> Result<Document<'_>, Unread> {
-    if let Some((kind, span)) = excess(text) {
-        return Err(Unread::fault(kind, span));
+    if let Some((problem, span)) = excess(text) {
+        return Err(Unread::fault(problem, span));
     }
     let options = ParsingOptions {
         allow_dtd: false,
@@ -53,11 +53,14 @@ pub(crate) fn read(text: &str, nodes_limit: u32) -> Result<Document<'_>, Unread>
         Error::DtdDetected => {
             let start = text.find("<!DOCTYPE").unwrap_or(0);
             let span = start..(start + "<!DOCTYPE".len()).min(text.len());
-            Unread::fault(DiagnosticKind::Dtd, span)
+            let message = "the document has a document type declaration (<!DOCTYPE)";
+            let help =
+                "remove it and replace its entities with their values; a policy needs no DTD";
+            Unread::fault(Problem::new("dtd", message, help), span)
         }
         Error::NodesLimitReached => {
             let (what, most) = ("elements, texts and comments", MAX_NODES as usize);
-            Unread::fault(DiagnosticKind::TooMany { what, most }, 0..0)
+            Unread::fault(Problem::too_many(what, most), 0..0)
         }
         other => Unread::Xml(other),
     })?;
@@ -65,7 +68,7 @@ pub(crate) fn read(text: &str, nodes_limit: u32) -> Result<Document<'_>, Unread>
         .or_else(|| instruction(&document, text))
         .or_else(|| two_namespaces(&document, text));
     match fault {
-        Some((kind, span)) => Err(Unread::fault(kind, span)),
+        Some((problem, span)) => Err(Unread::fault(problem, span)),
         None => Ok(document),
     }
 }
@@ -126,7 +129,7 @@ impl Tally {
 }
 
 /// The limit that a text exceeds, and where it does.
-fn excess(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
+fn excess(text: &str) -> Option<(Problem, Range<usize>)> {
     let (mut tags, mut attributes, mut quotes) = (0, 0, 0);
     for (at, byte) in text.bytes().enumerate() {
         match byte {
@@ -144,26 +147,22 @@ fn excess(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
         } else {
             continue;
         };
-        return Some((DiagnosticKind::TooMany { what, most }, at..at + 1));
+        return Some((Problem::too_many(what, most), at..at + 1));
     }
     let (at, prefix) = text.match_indices("xmlns:").nth(MAX_PREFIXES)?;
-    let kind = DiagnosticKind::TooMany {
-        what: NAMESPACES,
-        most: MAX_PREFIXES,
-    };
-    Some((kind, at..at + prefix.len()))
+    let message = format!("the document has more than {MAX_PREFIXES} namespace prefixes (xmlns:)");
+    let help = "declare each namespace once, on the root element";
+    let problem = Problem::new("too-many", message, help);
+    Some((problem, at..at + prefix.len()))
 }
 
 /// Checks the XML declaration. The XML parser checks only its syntax, and only if a blank follows `<?xml`.
-fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
+fn declaration(text: &str) -> Option<(Problem, Range<usize>)> {
     let start = text.len() - without_bom(text).len();
     let inner = text[start..].strip_prefix("<?xml")?.split_once("?>")?.0;
     let malformed = || {
-        let message = "invalid XML declaration".to_owned();
-        Some((
-            DiagnosticKind::Syntax { message },
-            start..start + "<?xml".len(),
-        ))
+        let message = "invalid XML declaration";
+        Some((Problem::syntax(message), start..start + "<?xml".len()))
     };
     let mut names = ["version", "encoding", "standalone"].into_iter();
     let mut rest = inner;
@@ -201,23 +200,21 @@ fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
         };
         if !is_fine {
             let found = shown(value);
-            let kind = match name {
-                "encoding" => DiagnosticKind::Encoding { found },
-                name => DiagnosticKind::Syntax {
-                    message: format!(
-                        "{found:?} is not a valid {name} value in the XML declaration"
-                    ),
-                },
+            let problem = match name {
+                "encoding" => Problem::unsupported_encoding(&found),
+                name => Problem::syntax(&format!(
+                    "{found:?} is not a valid {name} value in the XML declaration"
+                )),
             };
             let at = value.as_ptr() as usize - text.as_ptr() as usize;
-            return Some((kind, at..at + value.len()));
+            return Some((problem, at..at + value.len()));
         }
         rest = after;
     }
 }
 
 /// Finds a processing instruction with the reserved name `xml`, other than the declaration.
-fn instruction(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
+fn instruction(document: &Document<'_>, text: &str) -> Option<(Problem, Range<usize>)> {
     let begin = without_bom(text);
     let start = text.len() - begin.len();
     // Most documents have no processing instruction, and need not be searched.
@@ -229,12 +226,12 @@ fn instruction(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind, R
         name.eq_ignore_ascii_case("xml") && !is_declaration
     });
     let span = own.next()?.range();
-    let message = "a processing instruction cannot be named xml".to_owned();
-    Some((DiagnosticKind::Syntax { message }, span))
+    let message = "a processing instruction cannot be named xml";
+    Some((Problem::syntax(message), span))
 }
 
 /// An element with the attribute `xmlns` twice, which the parser takes for two namespaces.
-fn two_namespaces(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
+fn two_namespaces(document: &Document<'_>, text: &str) -> Option<(Problem, Range<usize>)> {
     text.match_indices("xmlns").nth(1)?;
     let twice = document.descendants().find(|node| {
         let mut unnamed = node
@@ -243,8 +240,8 @@ fn two_namespaces(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind
         unnamed.nth(1).is_some()
     });
     let start = twice?.range().start;
-    let message = "attribute 'xmlns' is already defined".to_owned();
-    Some((DiagnosticKind::Syntax { message }, start..start + 1))
+    let message = "attribute 'xmlns' is already defined";
+    Some((Problem::syntax(message), start..start + 1))
 }
 
 /// A text without its byte order mark.

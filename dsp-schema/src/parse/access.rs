@@ -4,7 +4,7 @@
 use super::elements::Value;
 use super::reader::Reader;
 use super::sets::Member;
-use crate::diagnostics::DiagnosticKind;
+use crate::diagnostics::Problem;
 use crate::policy::{Access, Body, Defaults, PortRange, Traffic, is_socket_path};
 use roxmltree::Node;
 
@@ -46,15 +46,15 @@ impl Reader<'_> {
         access.closes_all =
             self.defaults == Defaults::Safe && !access.allow && access.traffic.is_all();
         if access.from.zones.is_none() && access.to.zones.is_none() {
-            return self.none(
-                DiagnosticKind::WrongEnds { multicast: false },
-                self.tag(node),
-            );
+            return self.none(Problem::no_zone(), self.tag(node));
         }
         if let Some(unix) = node.attribute_node("unix")
             && (access.from.has_outside() || access.to.has_outside())
         {
-            return self.none(DiagnosticKind::UnixOutside, self.place(unix.range_qname()));
+            let message = "the rule combines unix sockets with peers outside the cluster";
+            let help = "AF_UNIX sockets are local; write a separate rule for the peers outside";
+            let problem = Problem::new("unix-outside", message, help);
+            return self.none(problem, self.place(unix.range_qname()));
         }
         (access.from_nodes, access.to_nodes) = self.access_nodes(node, &access)?;
         access.names = self.hosts(node, &access)?;

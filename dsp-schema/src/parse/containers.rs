@@ -5,14 +5,13 @@
 use super::elements::Value;
 use super::reader::Reader;
 use crate::check::exclude_each_other;
-use crate::diagnostics::{ContainerError, DiagnosticKind, shown};
+use crate::diagnostics::{Problem, shown};
 use crate::policy::ContainerSelector;
 use crate::text::is_blank;
 use dsi_engine::container::{Reference, Requirement, normalise_image_pattern};
 use dsi_engine::image::ContainerEntry;
 use roxmltree::Node;
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 /// Most bytes of a namespace, of a label's value, and of a label's key without its prefix.
 const MAX_LABEL: usize = 63;
@@ -37,16 +36,24 @@ impl Reader<'_> {
         let labels = self.optional(node, "k8s_labels", Self::labels);
         for process in ["unit", "cgroup", "user", "path"] {
             if let Some(attribute) = node.attribute_node(process) {
-                let container = first;
-                let error = ContainerError::Mixed { container, process };
-                return self.refuse(error, self.place(attribute.range_qname()));
+                let message = format!("{first} cannot be combined with {process}");
+                let help = format!(
+                    "remove {process}, because all processes of a container share its zone; or write a second \
+                     <workload>"
+                );
+                let error = Problem::new("mixed-workload", message, help);
+                return self.none(error, self.place(attribute.range_qname()));
             }
         }
         if let Some(attribute) = node.attribute_node("k8s_labels")
             && !node.has_attribute("k8s_namespace")
         {
             let span = self.place(attribute.range_qname());
-            return self.refuse(ContainerError::LabelsWithoutNamespace, span);
+            let message = "k8s_labels needs k8s_namespace";
+            let help = "add the pods' namespace; with k8s_namespace=\"*\", anyone who can create a pod can choose \
+                        this zone";
+            let problem = Problem::new("labels-without-namespace", message, help);
+            return self.none(problem, span);
         }
         Some(ContainerSelector {
             name: name?,
@@ -67,7 +74,13 @@ impl Reader<'_> {
         match self.attribute(node, attribute) {
             None => Some(String::new()),
             Some(value) if value.text.is_empty() => {
-                self.refuse(ContainerError::Empty { attribute }, value.span)
+                let message = format!("{attribute} is empty");
+                let help = if attribute == "k8s_labels" {
+                    "list requirements like app=web, or remove the attribute"
+                } else {
+                    "write a name, or * for any"
+                };
+                self.none(Problem::new("empty", message, help), value.span)
             }
             Some(value) => read(self, &value),
         }
@@ -122,9 +135,11 @@ impl Reader<'_> {
         let split: Vec<_> = all.iter().map(|text| Requirement::split(text)).collect();
         for (n, a) in split.iter().enumerate() {
             if let Some(other) = split[..n].iter().position(|b| exclude_each_other(a, b)) {
-                let requirements = [all[other], all[n]].map(shown);
-                let error = ContainerError::ContradictoryLabels { requirements };
-                return self.refuse(error, list.span.clone());
+                let [first, second] = [all[other], all[n]].map(shown);
+                let message = format!("no pod matches both {first} and {second}");
+                let help = "all requirements must hold; write a <workload> for each alternative";
+                let error = Problem::new("contradictory-labels", message, help);
+                return self.none(error, list.span.clone());
             }
         }
         Some(all.join(","))
@@ -141,19 +156,16 @@ impl Reader<'_> {
         match syntax(&value.text) {
             Ok(text) => Some(text),
             Err(expected) => {
-                let error = ContainerError::Malformed {
-                    what,
-                    found: shown(&value.text),
-                    expected,
-                    instead: syntax(instead).is_ok().then(|| instead.to_owned()),
+                let message = format!("invalid {what} \"{}\"", shown(&value.text));
+                let help = if syntax(instead).is_ok() {
+                    format!("write {instead}; {expected}")
+                } else {
+                    expected.to_owned()
                 };
-                self.refuse(error, value.span.clone())
+                let error = Problem::new("bad-selector", message, help);
+                self.none(error, value.span.clone())
             }
         }
-    }
-
-    fn refuse<T>(&mut self, error: ContainerError, span: Range<usize>) -> Option<T> {
-        self.none(DiagnosticKind::Container(error), span)
     }
 }
 

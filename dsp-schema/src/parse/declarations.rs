@@ -5,7 +5,7 @@ use super::elements::Value;
 use super::groups::{self, Written};
 use super::reader::Reader;
 use super::values::{Numeral, numeral};
-use crate::diagnostics::{DiagnosticKind, Id};
+use crate::diagnostics::{Id, Problem};
 use crate::policy::{Context, Group, Node as NamedNode};
 use crate::policy::{Nodes, Zones};
 use dsi_engine::{ScId, SnId};
@@ -99,7 +99,7 @@ impl Reader<'_> {
             Some((first, last)) => self.bounds(Id::ScId, first, last, value)?,
             None => match numeral(&value.text) {
                 Numeral::Number(found @ 0..=1) => {
-                    return self.none(DiagnosticKind::Reserved { found }, value.span.clone());
+                    return self.none(Problem::reserved_scid(found), value.span.clone());
                 }
                 other => {
                     let scid = self.in_range(Id::ScId, other, value)?;
@@ -116,18 +116,12 @@ impl Reader<'_> {
         if let Some((start, (end, name))) = before
             && *end >= first
         {
-            let kind = DiagnosticKind::Overlap {
-                found: first.max(*start),
-                name: name.clone(),
-            };
-            return self.none(kind, value.span.clone());
+            let problem = Problem::overlap(first.max(*start), name);
+            return self.none(problem, value.span.clone());
         }
         if first != last && (first..=last).contains(&ScId::DEFAULT.0) {
-            let kind = DiagnosticKind::Overlap {
-                found: ScId::DEFAULT.0,
-                name: "default".to_owned(),
-            };
-            return self.none(kind, value.span.clone());
+            let problem = Problem::overlap(ScId::DEFAULT.0, "default");
+            return self.none(problem, value.span.clone());
         }
         Some((first, last))
     }
@@ -185,8 +179,11 @@ impl Reader<'_> {
     /// Reports a reserved name, and returns `None` for it.
     pub(super) fn not_reserved(&mut self, id: Id, name: &Value) -> Option<()> {
         if id == Id::ScId && ["default", "outside"].contains(&name.text.as_str()) {
-            let found = name.text.clone();
-            return self.none(DiagnosticKind::ReservedName { found }, name.span.clone());
+            let message = format!("the name {} is reserved", name.text);
+            let help =
+                "default is ScID 2 and outside is a peer without a label; choose another name";
+            let problem = Problem::new("reserved-name", message, help);
+            return self.none(problem, name.span.clone());
         }
         Some(())
     }

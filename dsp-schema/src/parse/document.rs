@@ -5,7 +5,7 @@
 use super::reader::{Declared, Reader};
 use super::root::Outline;
 use crate::check::{self, Size};
-use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Position, Report, Source};
+use crate::diagnostics::{Collector, Diagnostics, Position, Problem, Report, Source};
 use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::{self, MAX_NODES, Unread};
@@ -43,15 +43,10 @@ pub(super) fn checked(
     defaults: Defaults,
 ) -> Result<(Policy, Setting, Size), Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
-        return Err(refuse(
-            name,
-            "",
-            DiagnosticKind::TooLarge { len: bytes.len() },
-            0..0,
-        ));
+        return Err(refuse(name, "", Problem::too_large(bytes.len()), 0..0));
     }
     let Ok(files) = files::unpack(name, bytes) else {
-        return Err(refuse(name, "", DiagnosticKind::BadFiles, 0..0));
+        return Err(refuse(name, "", Problem::bad_files(), 0..0));
     };
     let mut draft = draft(name, &files, defaults)?;
     if let Some(policy) = draft.policy {
@@ -63,8 +58,8 @@ pub(super) fn checked(
     Err(Diagnostics::new(draft.source, draft.faults))
 }
 
-fn refuse(name: &str, text: &str, kind: DiagnosticKind, span: Range<usize>) -> Diagnostics {
-    Diagnostics::new(Source::new(name, text), vec![Report::of(kind, span)])
+fn refuse(name: &str, text: &str, problem: Problem, span: Range<usize>) -> Diagnostics {
+    Diagnostics::new(Source::new(name, text), vec![problem.at(span)])
 }
 
 /// A document whose rules have been parsed, but not yet checked against each other.
@@ -141,8 +136,10 @@ fn syntax_error(source: &Source, file: usize, error: &roxmltree::Error) -> Repor
         .next()
         .map_or(start, |c| start + c.len_utf8());
     if source.text()[start..].starts_with(is_no_break_space) {
-        return Report::of(DiagnosticKind::NoBreakSpace, start..end);
+        let message = "no-break space where XML needs an ordinary space";
+        let help = "replace it with a space; it usually comes from text copied out of a web page";
+        return Problem::new("no-break-space", message, help).at(start..end);
     }
     let message = xml::message(error);
-    Report::of(DiagnosticKind::Syntax { message }, start..end)
+    Problem::syntax(&message).at(start..end)
 }

@@ -2,7 +2,7 @@
 //! Reads elements, attributes and text with their locations. It knows the structure of XML and nothing about policies.
 
 use super::reader::Reader;
-use crate::diagnostics::{DiagnosticKind, Report, nearest, shown};
+use crate::diagnostics::{Problem, namespace_help, nearest, shown};
 use crate::language::NAMESPACE;
 use crate::text::{is_blank, is_separator, is_space};
 use roxmltree::Node;
@@ -31,13 +31,13 @@ impl Reader<'_> {
         let mut pieces = 0;
         for child in node.children() {
             if child.is_element() {
-                let kind = DiagnosticKind::UnknownElement {
-                    found: shown(child.tag_name().name()),
-                    parent: node.tag_name().name().to_owned(),
-                    nearest: None,
-                    known: &[],
-                };
-                return self.none(kind, self.tag(child));
+                let problem = Problem::unknown_element(
+                    &shown(child.tag_name().name()),
+                    node.tag_name().name(),
+                    None,
+                    &[],
+                );
+                return self.none(problem, self.tag(child));
             }
             if child.is_text() {
                 pieces += 1;
@@ -48,8 +48,8 @@ impl Reader<'_> {
         }
         let trimmed = text.trim_matches(is_blank).to_owned();
         if trimmed.chars().all(is_separator) {
-            let element = node.tag_name().name().to_owned();
-            return self.none(DiagnosticKind::Empty { element }, self.tag(node));
+            let element = node.tag_name().name();
+            return self.none(Problem::empty_element(element), self.tag(node));
         }
         let span = span.unwrap_or_else(|| self.tag(node));
         let span = if pieces == 1 { self.trim(span) } else { span };
@@ -81,11 +81,16 @@ impl Reader<'_> {
     }
 
     pub(super) fn missing_attribute(&mut self, node: Node<'_, '_>, name: &'static str) {
-        let element = node.tag_name().name().to_owned();
-        self.fault(
-            DiagnosticKind::MissingAttribute { name, element },
-            self.tag(node),
-        );
+        let element = node.tag_name().name();
+        let message = format!("<{element}> has no attribute {name}");
+        let help = match name {
+            "mode" => {
+                "write mode=\"enforcing\", or mode=\"permissive\" to log denials without enforcing them"
+            }
+            name => &format!("write <{element} {name}=\"...\">"),
+        };
+        let problem = Problem::new("missing-attribute", message, help);
+        self.fault(problem, self.tag(node));
     }
 
     pub(super) fn keyword_attribute(
@@ -108,13 +113,18 @@ impl Reader<'_> {
                 Some(_) => false,
             };
             if !fine {
-                let kind = DiagnosticKind::UnknownAttribute {
-                    found: shown(name),
-                    element: node.tag_name().name().to_owned(),
-                    nearest: nearest(name, known.iter().copied()),
-                    known,
+                let message = format!(
+                    "unknown attribute {} of <{}>",
+                    shown(name),
+                    node.tag_name().name()
+                );
+                let help = match nearest(name, known.iter().copied()) {
+                    Some(name) => format!("did you mean {name}?"),
+                    None if known.is_empty() => "remove it: this element has no attributes".into(),
+                    None => format!("expected one of: {}", known.join(", ")),
                 };
-                self.fault(kind, self.place(attribute.range_qname()));
+                let problem = Problem::new("unknown-attribute", message, help);
+                self.fault(problem, self.place(attribute.range_qname()));
             }
         }
     }
@@ -133,29 +143,22 @@ impl Reader<'_> {
                 if !known.contains(&name) {
                     let nearest = nearest(name, known.iter().copied());
                     self.meant.extend(nearest);
-                    let kind = DiagnosticKind::UnknownElement {
-                        found: shown(name),
-                        parent: parent_name.to_owned(),
-                        nearest,
-                        known,
-                    };
-                    self.fault(kind, self.tag(child));
+                    let problem =
+                        Problem::unknown_element(&shown(name), parent_name, nearest, known);
+                    self.fault(problem, self.tag(child));
                 } else if child.tag_name().namespace() != Some(NAMESPACE) {
-                    self.fault(
-                        DiagnosticKind::WrongNamespace { found: shown(name) },
-                        self.tag(child),
-                    );
+                    let message = format!("element <{}> is in the wrong namespace", shown(name));
+                    let problem = Problem::new("wrong-namespace", message, namespace_help());
+                    self.fault(problem, self.tag(child));
                 } else {
                     found.push(child);
                 }
             } else if child.is_text() && self.has_content(child) {
                 let span = self.trim(self.place(child.range()));
-                self.fault(
-                    DiagnosticKind::StrayText {
-                        parent: parent_name.to_owned(),
-                    },
-                    span,
-                );
+                let message =
+                    format!("unexpected text in <{parent_name}>, which may contain only elements");
+                let help = "remove it, or make it a comment: <!-- ... -->";
+                self.fault(Problem::new("stray-text", message, help), span);
             }
         }
         found
@@ -193,11 +196,10 @@ impl Reader<'_> {
         for (n, name) in known.iter().enumerate() {
             let missing = required.get(n) == Some(&true) && slots.get(n) == Some(&None);
             if missing && !self.meant.contains(name) {
-                let kind = DiagnosticKind::MissingElement {
-                    name,
-                    parent: parent_name.to_owned(),
-                };
-                self.fault(kind, self.tag(parent));
+                let message = format!("<{parent_name}> has no <{name}>");
+                let help = format!("add <{name}>...</{name}> to the <{parent_name}>");
+                let problem = Problem::new("missing-element", message, help);
+                self.fault(problem, self.tag(parent));
             }
         }
         slots
@@ -220,13 +222,14 @@ impl Reader<'_> {
                 .and_then(|n| slots.get_mut(n));
             if let Some(slot) = slot {
                 if let Some(first) = *slot {
-                    let kind = DiagnosticKind::RepeatedElement {
-                        name: name.to_owned(),
-                        parent: parent_name.to_owned(),
-                    };
+                    let message = format!("duplicate <{name}> in <{parent_name}>");
+                    let help = format!(
+                        "keep one <{name}>; for a second value write a second <{parent_name}>"
+                    );
+                    let problem = Problem::new("repeated-element", message, help);
                     let first = self.tag(first);
                     self.faults
-                        .push(Report::of(kind, self.tag(child)).with(first, "the first one"));
+                        .push(problem.at(self.tag(child)).with(first, "the first one"));
                 } else {
                     *slot = Some(child);
                 }
@@ -262,12 +265,12 @@ impl Reader<'_> {
         if start < end { start..end } else { span }
     }
 
-    pub(crate) fn fault(&mut self, kind: DiagnosticKind, span: Range<usize>) {
-        self.faults.push(Report::of(kind, span));
+    pub(crate) fn fault(&mut self, problem: Problem, span: Range<usize>) {
+        self.faults.push(problem.at(span));
     }
 
-    pub(crate) fn none<T>(&mut self, kind: DiagnosticKind, span: Range<usize>) -> Option<T> {
-        self.fault(kind, span);
+    pub(crate) fn none<T>(&mut self, problem: Problem, span: Range<usize>) -> Option<T> {
+        self.fault(problem, span);
         None
     }
 }

@@ -5,7 +5,7 @@ use super::elements::Value;
 use super::reader::Reader;
 use super::rules::PROGRAM_ATTRIBUTES;
 use crate::check::files::separator_report;
-use crate::diagnostics::{Report, shown};
+use crate::diagnostics::{Problem, shown};
 use crate::policy::files::{FOREIGN_SEPARATORS, is_foreign_separator};
 use crate::policy::{Body, FilePath, ListedPath, Rule};
 use dsi_engine::ScId;
@@ -44,7 +44,7 @@ impl Reader<'_> {
             );
             let help =
                 "remove the attribute and list the zone's paths in <files>, or set files on <DSP>";
-            let report = Report::new("not-delegated", message, help, span);
+            let report = Problem::new("not-delegated", message, help).at(span);
             self.faults
                 .push(report.with(root, "the main document's setting"));
         }
@@ -71,12 +71,10 @@ impl Reader<'_> {
         let lists: Vec<_> = lists.collect();
         if lists.is_empty() {
             let help = "add private, write, read or execute, such as private=\"/var/lib/shop\"";
-            self.faults.push(Report::new(
-                "empty",
-                "<files> lists no path",
-                help,
+            self.fault(
+                Problem::new("empty", "<files> lists no path", help),
                 span.clone(),
-            ));
+            );
         }
         let mut paths = Vec::new();
         for (role, name, list) in lists {
@@ -104,20 +102,17 @@ impl Reader<'_> {
             let message = "<program> has both a path and a digest";
             let help =
                 "keep one of them: a path survives upgrades, and a digest fixes the contents";
-            self.faults
-                .push(Report::new("path-and-digest", message, help, digest.span));
+            self.fault(Problem::new("path-and-digest", message, help), digest.span);
         }
         let paths = self.items("path", &list, |reader, item| {
             reader.listed_path(FileRole::Program, item)
         })?;
         if let Some(second) = paths.get(1) {
             let help = "write one <program> for each path, and a space in a name as \\x20";
-            self.faults.push(Report::new(
-                "bad-path",
-                "<program> has several paths",
-                help,
+            self.fault(
+                Problem::new("bad-path", "<program> has several paths", help),
                 second.span.clone(),
-            ));
+            );
         }
         Some(Rule {
             xml_id,
@@ -153,12 +148,10 @@ impl Reader<'_> {
         let path = FilePath::parse(&value.text);
         if let Err(error) = path {
             let message = format!("invalid path '{}': {error}", shown(&value.text));
-            self.faults.push(Report::new(
-                "bad-path",
-                message,
-                error.help(),
+            self.fault(
+                Problem::new("bad-path", message, error.help()),
                 value.span.clone(),
-            ));
+            );
         }
         path.ok()
     }

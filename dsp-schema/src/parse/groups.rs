@@ -5,7 +5,7 @@
 use super::elements::Value;
 use super::reader::Reader;
 use super::values::{Numeral, is_name, numeral};
-use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
+use crate::diagnostics::{Id, Problem, Report, shown};
 use crate::language::{MAX_GROUPED, UNSELECTED};
 use crate::policy::{Nodes, Zones};
 use dsi_engine::ScId;
@@ -72,10 +72,10 @@ impl Reader<'_> {
             Numeral::Not if is_name(&value.text) || value.text == UNSELECTED => Some(Member::Named),
             Numeral::Not => {
                 let found = shown(&value.text);
-                self.none(DiagnosticKind::BadId { id, found }, value.span.clone())
+                self.none(Problem::bad_id(id, &found), value.span.clone())
             }
             Numeral::Number(found @ 0..=1) if id == Id::ScId => {
-                self.none(DiagnosticKind::Reserved { found }, value.span.clone())
+                self.none(Problem::reserved_scid(found), value.span.clone())
             }
             number => {
                 let number = self.in_range(id, number, value)?;
@@ -94,17 +94,14 @@ impl Reader<'_> {
     ) -> Option<(u32, u32)> {
         let mut bound = |text: &str| match numeral(text) {
             Numeral::Number(found @ 0..=1) if id == Id::ScId => {
-                self.none(DiagnosticKind::Reserved { found }, value.span.clone())
+                self.none(Problem::reserved_scid(found), value.span.clone())
             }
             number => self.in_range(id, number, value),
         };
         let (first, last) = (bound(first), bound(last));
         let (first, last) = (first?, last?);
         if first > last {
-            return self.none(
-                DiagnosticKind::RangeReversed { first, last },
-                value.span.clone(),
-            );
+            return self.none(Problem::range_reversed(first, last), value.span.clone());
         }
         Some((first, last))
     }
@@ -158,7 +155,7 @@ impl Reader<'_> {
                         if id == Id::ScId
                             && let Some(found) = declared.first_missing(*first, *last)
                         {
-                            self.fault(DiagnosticKind::Undeclared { found }, value.span.clone());
+                            self.fault(Problem::undeclared(found), value.span.clone());
                         }
                         &[(*first, *last)]
                     }
@@ -183,7 +180,7 @@ impl Reader<'_> {
                 };
                 copied += members.len();
                 if copied > MAX_GROUPED {
-                    self.fault(DiagnosticKind::GroupsTooLarge, groups[n].name.span.clone());
+                    self.fault(Problem::groups_too_large(), groups[n].name.span.clone());
                     return groups.iter().map(|_| None).collect();
                 }
                 runs.extend_from_slice(members);
@@ -204,11 +201,7 @@ impl Reader<'_> {
         match id {
             Id::ScId if value.text == "default" => vec![(ScId::DEFAULT.0, ScId::DEFAULT.0)],
             Id::ScId if value.text == "outside" => {
-                let element = "group".to_owned();
-                self.fault(
-                    DiagnosticKind::OutsideNotAllowed { element },
-                    value.span.clone(),
-                );
+                self.fault(Problem::outside_not_allowed("group"), value.span.clone());
                 Vec::new()
             }
             Id::ScId => match self.declared.zones_of.get(&value.text) {
@@ -227,7 +220,7 @@ impl Reader<'_> {
         let context = self.declared.scids.range(..=found).next_back();
         let declared = context.is_some_and(|(_, (last, _))| *last >= found);
         if found != ScId::DEFAULT.0 && !declared {
-            self.fault(DiagnosticKind::Undeclared { found }, span);
+            self.fault(Problem::undeclared(found), span);
         }
     }
 }
@@ -247,7 +240,11 @@ fn cycle(
     }
     path.extend([name(n), name(inner)]);
     let first = groups[inner].name.span.clone();
-    Report::of(DiagnosticKind::GroupCycle { path }, value.span.clone()).with(first, "the group")
+    let message = format!("a group contains itself: {}", path.join(" > "));
+    let help = "remove one of these groups from the other";
+    Problem::new("group-cycle", message, help)
+        .at(value.span.clone())
+        .with(first, "the group")
 }
 
 enum State {

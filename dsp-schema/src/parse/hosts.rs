@@ -3,7 +3,7 @@
 
 use super::elements::Value;
 use super::reader::Reader;
-use crate::diagnostics::{Report, shown};
+use crate::diagnostics::{Problem, shown};
 use crate::policy::{Access, Peers, Zones, host_pattern};
 use roxmltree::Node;
 use std::net::IpAddr;
@@ -38,7 +38,7 @@ impl Reader<'_> {
             _ => None,
         };
         if let Some((message, help)) = problem {
-            let report = Report::new("misplaced-names", message, help, list.span);
+            let report = Problem::new("misplaced-names", message, help).at(list.span);
             self.faults.push(report);
             return None;
         }
@@ -53,7 +53,7 @@ impl Reader<'_> {
         let pattern = host_pattern(&value.text);
         if pattern.is_none() {
             let message = format!("invalid host name '{}'", shown(&value.text));
-            let report = Report::new("bad-name", message, fix(&value.text), value.span.clone());
+            let report = Problem::new("bad-name", message, fix(&value.text)).at(value.span.clone());
             self.faults.push(report);
         }
         pattern
@@ -75,8 +75,7 @@ impl Reader<'_> {
             ),
             _ => return Some(peers),
         };
-        self.faults
-            .push(Report::new("bad-resolvers", message, help, list.span));
+        self.fault(Problem::new("bad-resolvers", message, help), list.span);
         None
     }
 }

@@ -6,7 +6,7 @@ use super::elements::Value;
 use super::groups::{self, range_of};
 use super::reader::Reader;
 use super::values::{Numeral, is_name, numeral};
-use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
+use crate::diagnostics::{Id, Problem, shown};
 use crate::input::files::{MAX_INCLUDES, is_href};
 use crate::policy::{Context, Delegated, FilePath, Group, Part};
 use crate::policy::{Zones, members::join};
@@ -34,8 +34,10 @@ impl Reader<'_> {
         let mut seen: HashMap<String, Range<usize>> = HashMap::new();
         for (n, node) in self.elements(section, &["include"]).into_iter().enumerate() {
             if n == MAX_INCLUDES {
-                let (what, most) = ("included files", MAX_INCLUDES);
-                self.fault(DiagnosticKind::TooMany { what, most }, self.tag(node));
+                self.fault(
+                    Problem::too_many("included files", MAX_INCLUDES),
+                    self.tag(node),
+                );
                 break;
             }
             self.attributes(
@@ -69,8 +71,7 @@ impl Reader<'_> {
                 .flatten()
                 .filter(|v| v.text.chars().all(is_separator))
             {
-                let element = "include".to_owned();
-                self.fault(DiagnosticKind::Empty { element }, empty.span.clone());
+                self.fault(Problem::empty_element("include"), empty.span.clone());
             }
             let (workloads, paths) = (self.delegated(node), self.delegated_paths(node));
             let (Some(href), Some(contexts)) = (href, contexts) else {
@@ -78,15 +79,18 @@ impl Reader<'_> {
             };
             if !is_href(&href.text) {
                 let found = shown(&href.text);
-                self.fault(DiagnosticKind::BadHref { found }, href.span);
+                let message = format!("{found:?} is not a path below the document's directory");
+                let help = "write a path like ringbell.xml or parts/ringbell.xml: letters, digits, _ . and -, no .. \
+                            and no URL";
+                self.fault(Problem::new("bad-href", message, help), href.span);
                 continue;
             }
             if let Some(first) = seen.get(&href.text) {
-                let kind = DiagnosticKind::IncludedTwice {
-                    href: href.text.clone(),
-                };
+                let message = format!("{} is included twice", href.text);
+                let help = "keep one <include>; it can delegate several zones";
+                let problem = Problem::new("included-twice", message, help);
                 self.faults
-                    .push(Report::of(kind, href.span).with(first.clone(), "the first one"));
+                    .push(problem.at(href.span).with(first.clone(), "the first one"));
                 continue;
             }
             seen.insert(href.text.clone(), href.span.clone());
@@ -133,10 +137,7 @@ impl Reader<'_> {
         };
         let (first, last) = (user(first)?, user(last)?);
         if first > last {
-            return self.none(
-                DiagnosticKind::RangeReversed { first, last },
-                item.span.clone(),
-            );
+            return self.none(Problem::range_reversed(first, last), item.span.clone());
         }
         Some((first, last))
     }
@@ -165,19 +166,15 @@ impl Reader<'_> {
             let span = include.contexts.span.clone();
             let zones = Zones::of(self.given(&include.contexts, &named, false));
             if zones.contains(ScId::DEFAULT) {
-                let kind = DiagnosticKind::NotGrantable {
-                    found: ScId::DEFAULT.0,
-                    part: None,
-                };
-                self.fault(kind, span.clone());
+                let problem = Problem::not_grantable(ScId::DEFAULT.0);
+                self.fault(problem, span.clone());
             }
             for other in &parts {
                 if let Some(found) = zones.intersection(&other.zones).first() {
-                    let kind = DiagnosticKind::NotGrantable {
-                        found: found.0,
-                        part: Some(other.name.clone()),
-                    };
-                    self.fault(kind, span.clone());
+                    let message =
+                        format!("ScID {} is already delegated to {}", found.0, other.name);
+                    let help = "delegate each zone to only one part";
+                    self.fault(Problem::new("not-grantable", message, help), span.clone());
                 }
             }
             let reach = include
@@ -229,29 +226,25 @@ impl Reader<'_> {
                     ("default", _) => runs.push((ScId::DEFAULT.0, ScId::DEFAULT.0)),
                     ("outside", _) if reach => runs.push((ScId::OUTSIDE.0, ScId::OUTSIDE.0)),
                     ("outside", _) => {
-                        let kind = DiagnosticKind::NotGrantable {
-                            found: ScId::OUTSIDE.0,
-                            part: None,
-                        };
-                        self.fault(kind, value.span.clone());
+                        let problem = Problem::not_grantable(ScId::OUTSIDE.0);
+                        self.fault(problem, value.span.clone());
                     }
                     (_, Some(zones)) => {
                         self.declared.note_use(Id::ScId, &value.text);
                         runs.extend_from_slice(zones.runs());
                     }
                     (name, None) if is_name(name) && self.declared.zones_of.contains_key(name) => {
-                        let kind = DiagnosticKind::NotGrantable {
-                            found: self.declared.zones_of[name].first().map_or(0, |z| z.0),
-                            part: None,
-                        };
-                        self.fault(kind, value.span.clone());
+                        let problem = Problem::not_grantable(
+                            self.declared.zones_of[name].first().map_or(0, |z| z.0),
+                        );
+                        self.fault(problem, value.span.clone());
                     }
                     _ => {
                         self.unknown_name::<()>(Id::ScId, &value);
                     }
                 },
                 Numeral::Number(found @ 0..=1) => {
-                    self.fault(DiagnosticKind::Reserved { found }, value.span.clone());
+                    self.fault(Problem::reserved_scid(found), value.span.clone());
                 }
                 number => {
                     let scid = self.in_range(Id::ScId, number, &value);
@@ -273,12 +266,11 @@ impl Reader<'_> {
         let groups = groups.iter().map(|g| (g.members.clone(), &g.span));
         for (zones, span) in contexts.chain(groups) {
             if let Some(found) = zones.minus(&part.zones).first() {
-                let kind = DiagnosticKind::NotOwn {
-                    found: found.0,
-                    part: part.name.clone(),
-                };
+                let problem = Problem::not_own(found.0, &part.name);
                 self.faults.push(
-                    Report::of(kind, span.clone()).with(part.span.clone(), "the part's delegation"),
+                    problem
+                        .at(span.clone())
+                        .with(part.span.clone(), "the part's delegation"),
                 );
             }
         }

@@ -3,7 +3,7 @@
 
 use super::elements::Value;
 use super::reader::Reader;
-use crate::diagnostics::Report;
+use crate::diagnostics::Problem;
 use crate::policy::Nodes;
 use crate::policy::{Access, Peers};
 use roxmltree::Node;
@@ -58,7 +58,7 @@ impl Reader<'_> {
     }
 
     fn bad_nodes<T>(&mut self, message: &str, help: &str, list: &Value) -> Option<T> {
-        let report = Report::new("bad-nodes", message, help, list.span.clone());
+        let report = Problem::new("bad-nodes", message, help).at(list.span.clone());
         self.faults.push(report);
         None
     }

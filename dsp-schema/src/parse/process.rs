@@ -5,7 +5,7 @@
 use super::elements::Value;
 use super::reader::Reader;
 use super::values::{Numeral, numeral};
-use crate::diagnostics::{DiagnosticKind, shown};
+use crate::diagnostics::{Problem, shown};
 use crate::policy::cgroup_of_slice;
 use crate::policy::{ProcessFilter, is_of_init};
 use dsi_engine::instance::{ANY_USER, MAX_LEVELS, MAX_NAME};
@@ -22,7 +22,10 @@ impl Reader<'_> {
         let [unit, cgroup, user] =
             ["unit", "cgroup", "user"].map(|name| self.attribute(node, name));
         if let (Some(_), Some(cgroup)) = (&unit, &cgroup) {
-            return self.none(DiagnosticKind::UnitAndCgroup, cgroup.span.clone());
+            let message = "unit and cgroup cannot be used together";
+            let help = "keep one; select a unit within a slice by its cgroup, like /shops.slice/shop.service";
+            let problem = Problem::new("unit-and-cgroup", message, help);
+            return self.none(problem, cgroup.span.clone());
         }
         let name = match (unit, cgroup) {
             (Some(unit), _) => self.unit(&unit).and_then(|_| self.reject_init(&unit)),
@@ -89,8 +92,10 @@ impl Reader<'_> {
     /// Rejects the unit or cgroup of the node's init process, which would enter the zone when it re-executes itself.
     fn reject_init(&mut self, value: &Value) -> Option<String> {
         if is_of_init(&value.text) {
-            let found = value.text.clone();
-            return self.none(DiagnosticKind::OfInit { found }, value.span.clone());
+            let message = format!("{} contains the node's init process", value.text);
+            let help = "name the service's own unit: otherwise systemd would enter the zone when it re-executes itself";
+            let problem = Problem::new("unit-of-init", message, help);
+            return self.none(problem, value.span.clone());
         }
         Some(value.text.clone())
     }
@@ -102,12 +107,24 @@ impl Reader<'_> {
         instead: Option<String>,
     ) -> Option<T> {
         let found = shown(&value.text);
-        let kind = DiagnosticKind::BadInstance {
-            what,
-            found,
-            instead,
+        let (expected, usual) = match what {
+            "unit" => (
+                "the name of a unit that runs processes",
+                "write a unit like shop.service, shop@north.service, or shop@*.service for all instances",
+            ),
+            "cgroup" => (
+                "a cgroup path",
+                "write a path like /system.slice/shop.service; it also matches the cgroups below it",
+            ),
+            _ => (
+                "a numeric user ID",
+                "use the number that `id -u NAME` prints: a user name can have a different ID on each node",
+            ),
         };
-        self.none(kind, value.span.clone())
+        let message = format!("{found} is not {expected}");
+        let help = instead.map_or(usual.to_owned(), |instead| format!("write {instead}"));
+        let problem = Problem::new("bad-instance", message, help);
+        self.none(problem, value.span.clone())
     }
 }
 

@@ -4,7 +4,7 @@
 use super::elements::Value;
 use super::reader::Reader;
 use super::values::{Numeral, numeral};
-use crate::diagnostics::{Report, nearest, shown};
+use crate::diagnostics::{Problem, nearest, shown};
 use dsi_engine::protocols::{NAMED, from_name, is_nameable};
 use roxmltree::Node;
 
@@ -16,12 +16,10 @@ impl Reader<'_> {
         };
         let encryption = self.attribute(node, "encryption");
         if let Some(value) = encryption.filter(|it| it.text.eq_ignore_ascii_case("required")) {
-            self.faults.push(Report::new(
-                "protocol-encryption",
-                "a rule with protocols cannot require encryption, because their packets need no labels",
-                "move protocols to a rule of its own; for SCTP, list the ports with the attribute sctp",
-                value.span,
-            ));
+            let message = "a rule with protocols cannot require encryption, because their packets need no labels";
+            let help = "move protocols to a rule of its own; for SCTP, list the ports with the attribute sctp";
+            let problem = Problem::new("protocol-encryption", message, help);
+            self.fault(problem, value.span);
         }
         self.items("protocols", &list, Self::protocol)
     }
@@ -61,12 +59,8 @@ impl Reader<'_> {
             Some(_) => format!("protocols cannot name {}", shown(&value.text)),
             None => format!("unknown protocol '{}'", shown(&value.text)),
         };
-        self.faults.push(Report::new(
-            "bad-protocol",
-            message,
-            help,
-            value.span.clone(),
-        ));
+        let problem = Problem::new("bad-protocol", message, help);
+        self.fault(problem, value.span.clone());
         None
     }
 }

@@ -5,7 +5,7 @@ use super::declarations::Read;
 use super::groups::Written;
 use super::includes::Include;
 use super::reader::Reader;
-use crate::diagnostics::{DiagnosticKind, shown};
+use crate::diagnostics::{Problem, namespace_help, shown};
 use crate::input::files::File;
 use crate::language::NAMESPACE;
 use crate::policy::{Defaults, Policy};
@@ -150,18 +150,19 @@ impl Reader<'_> {
     /// Reports a main document whose root is not `<DSP>`.
     fn check_root(&mut self, root: Node<'_, '_>) -> Option<()> {
         if root.has_tag_name((NAMESPACE, "part")) {
-            let kind = DiagnosticKind::WrongPart {
-                found: "part".to_owned(),
-                alone: true,
-            };
-            return self.none(kind, self.tag(root));
+            let message = "this file is a part, not a complete policy";
+            let help = "use the main document that includes it";
+            return self.none(Problem::new("part-alone", message, help), self.tag(root));
         }
         if root.tag_name().name() != "DSP" || root.tag_name().namespace() != Some(NAMESPACE) {
-            let kind = DiagnosticKind::WrongRoot {
-                found: shown(root.tag_name().name()),
-                namespace: root.tag_name().namespace().map(shown),
+            let found = shown(root.tag_name().name());
+            let place = match root.tag_name().namespace() {
+                Some(namespace) => format!("in namespace {}", shown(namespace)),
+                None => "without a namespace".to_owned(),
             };
-            self.fault(kind, self.tag(root));
+            let message = format!("the root element is <{found}> {place}, not a DSP");
+            let problem = Problem::new("wrong-root", message, namespace_help());
+            self.fault(problem, self.tag(root));
             return None;
         }
         Some(())
@@ -249,8 +250,10 @@ impl Reader<'_> {
             let href = &include.href.text;
             let there = files.get(next).is_some_and(|file| file.name == *href);
             let Some(document) = documents.get(next).filter(|_| there) else {
-                let href = href.clone();
-                self.fault(DiagnosticKind::NoFile { href }, include.href.span.clone());
+                let message = format!("included file {href} not found");
+                let help = "includes are relative to the main document's directory; check that the file exists";
+                let problem = Problem::new("no-file", message, help);
+                self.fault(problem, include.href.span.clone());
                 roots.push(None);
                 continue;
             };
@@ -259,18 +262,21 @@ impl Reader<'_> {
                 roots.push(Some((next, root)));
             } else {
                 self.turn_to(n + 1, next);
-                let kind = DiagnosticKind::WrongPart {
-                    found: shown(root.tag_name().name()),
-                    alone: false,
-                };
-                self.fault(kind, self.tag(root));
+                let message = format!(
+                    "the root of an included file must be <part>, not <{}>",
+                    shown(root.tag_name().name())
+                );
+                let help = format!(
+                    "write <part xmlns=\"{NAMESPACE}\"> with zones and rules; a part cannot include other files"
+                );
+                self.fault(Problem::new("wrong-part", message, help), self.tag(root));
                 self.turn_to(0, 0);
                 roots.push(None);
             }
             next += 1;
         }
         if next < files.len() && self.faults.is_empty() {
-            self.fault(DiagnosticKind::BadFiles, 0..0);
+            self.fault(Problem::bad_files(), 0..0);
         }
         roots
     }

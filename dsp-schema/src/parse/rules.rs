@@ -6,7 +6,7 @@ use super::elements::Value;
 use super::reader::Reader;
 use super::sets::Member;
 use super::values::Zone;
-use crate::diagnostics::{DiagnosticKind, Position};
+use crate::diagnostics::{Position, Problem};
 use crate::policy::{Body, Class, Ends, Permission, Rule, Zones};
 use dsi_engine::{
     Condition, NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission,
@@ -201,8 +201,19 @@ impl Reader<'_> {
         };
         let is_required = self.requires_encryption(node) == Some(true);
         if is_required && (!grants || outside) {
-            let kind = DiagnosticKind::EncryptionNotAllowed { outside: grants };
-            self.fault(kind, self.place(attribute.range_qname()));
+            let (message, help) = if grants {
+                (
+                    "the rule requires encryption for peers outside the cluster",
+                    "the tunnel connects only nodes; write a separate rule for the peers outside",
+                )
+            } else {
+                (
+                    "the rule requires encryption but allows nothing",
+                    "move the attribute to the rule that allows the traffic, or to <DSP>",
+                )
+            };
+            let problem = Problem::new("encryption-not-allowed", message, help);
+            self.fault(problem, self.place(attribute.range_qname()));
         }
         is_required
     }
@@ -217,11 +228,12 @@ impl Reader<'_> {
         if !element.ends_with("_permission") && !["allow", "deny", "files"].contains(&element) {
             for attribute in CONDITIONS.iter().copied() {
                 if let Some(value) = node.attribute_node(attribute) {
-                    let kind = DiagnosticKind::ConditionNotAllowed {
-                        attribute,
-                        element: element.to_owned(),
-                    };
-                    self.fault(kind, self.place(value.range_qname()));
+                    let message = format!("a <{element}> cannot have the condition {attribute}");
+                    let help = format!(
+                        "remove it: only permission rules have conditions, and a <{element}> always applies"
+                    );
+                    let problem = Problem::new("condition-not-allowed", message, help);
+                    self.fault(problem, self.place(value.range_qname()));
                 }
             }
             return Some(Condition::NONE);
@@ -327,7 +339,7 @@ impl Reader<'_> {
         let outside = |end: &Option<Zones>| end.as_ref().map(Zones::is_outside);
         for (end, tag) in [(&source, source_tag), (&target, target_tag)] {
             if let (Some(true), Some(tag)) = (outside(end), tag) {
-                self.fault(DiagnosticKind::NodeOutside, tag);
+                self.fault(Problem::node_outside(), tag);
             }
         }
         if let (Some(source), Some(target)) = (outside(&source), outside(&target))
@@ -335,8 +347,11 @@ impl Reader<'_> {
         {
             // A rule between two zones may name a port, but no address.
             for node in [address, port.filter(|_| source)].into_iter().flatten() {
-                let element = node.tag_name().name().to_owned();
-                self.fault(DiagnosticKind::PlaceInside { element }, self.tag(node));
+                let element = node.tag_name().name();
+                let message = format!("<{element}> requires a rule with exactly one end outside");
+                let help = "set source_ScID or target_ScID to outside; zones have no addresses, so name their nodes \
+                            instead";
+                self.fault(Problem::new("place-inside", message, help), self.tag(node));
             }
         }
         let networks = self.members_of(address, Self::network);

@@ -6,7 +6,7 @@
 use super::elements::Value;
 use super::reader::{NameKind, Reader};
 use super::values::is_name;
-use crate::diagnostics::{DiagnosticKind, Id, MAX_ERRORS, Report, nearest};
+use crate::diagnostics::{Id, MAX_ERRORS, Problem, nearest};
 use crate::language::MAX_GROUPED;
 use crate::policy::members::join;
 use crate::policy::{NamedSet, Network, PortRange, Sets};
@@ -147,12 +147,9 @@ impl Reader<'_> {
         let mut pending = Vec::from_iter(&set.nested);
         while let Some(name) = pending.pop() {
             if name.text == set.name.text {
-                let report = Report::new(
-                    "set-cycle",
-                    format!("the set {} contains itself", name.text),
-                    "remove it from this set",
-                    name.span.clone(),
-                );
+                let message = format!("the set {} contains itself", name.text);
+                let help = "remove it from this set";
+                let report = Problem::new("set-cycle", message, help).at(name.span.clone());
                 self.faults
                     .push(report.with(set.name.span.clone(), "the set"));
                 break;
@@ -179,14 +176,13 @@ impl Reader<'_> {
             return Some(());
         }
         if self.declared.sets.is_empty() {
-            return self.none(DiagnosticKind::GroupsTooLarge, at.span.clone());
+            return self.none(Problem::groups_too_large(), at.span.clone());
         }
-        self.faults.push(Report::new(
-            DiagnosticKind::GroupsTooLarge.code(),
-            format!("the uses of sets and groups add up to more than {MAX_GROUPED} members"),
-            "merge the rules that name a large set, or its addresses into networks",
-            at.span.clone(),
-        ));
+        let message =
+            format!("the uses of sets and groups add up to more than {MAX_GROUPED} members");
+        let help = "merge the rules that name a large set, or its addresses into networks";
+        let problem = Problem::new("groups-too-large", message, help);
+        self.fault(problem, at.span.clone());
         None
     }
 
@@ -201,12 +197,12 @@ impl Reader<'_> {
                 self.declared.note_use(T::KIND, found);
                 return Some(members);
             }
-            Some(set) => Report::new(
+            Some(set) => Problem::new(
                 "foreign-set",
                 format!("the set {found} belongs to another included file"),
                 "declare it in the main document, whose sets every file may use",
-                name.span.clone(),
             )
+            .at(name.span.clone())
             .with(set.span.clone(), "the set"),
             None => {
                 let names = sets.keys().map(String::as_str);
@@ -215,7 +211,7 @@ impl Reader<'_> {
                     None => format!("declare it: <{element} name=\"{found}\">...</{element}>"),
                 };
                 let message = format!("unknown set of {element} {found}");
-                Report::new("unknown-set", message, help, name.span.clone())
+                Problem::new("unknown-set", message, help).at(name.span.clone())
             }
         };
         self.faults.push(report);

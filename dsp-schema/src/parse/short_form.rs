@@ -5,7 +5,7 @@ use super::elements::Value;
 use super::groups::range_of;
 use super::reader::Reader;
 use super::values::{Zone, is_netmask};
-use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
+use crate::diagnostics::{Id, Problem, shown};
 use crate::policy::{
     Body, ContainerSelector, Context, Nodes, Peers, ProgramDigest, Selector, Zones, is_program_path,
 };
@@ -27,11 +27,14 @@ impl Reader<'_> {
         let Some(context) = self.context(node, name, number) else {
             // A `<zone>` cannot have a range of ScIDs, so that is reported even if the range has other errors.
             let span = span.filter(|_| is_range)?;
-            return self.none(DiagnosticKind::BadZone { range: true }, span);
+            return self.none(zone_with_range(), span);
         };
-        if context.scid != context.last || context.scid == ScId::DEFAULT {
-            let range = context.scid != context.last;
-            self.fault(DiagnosticKind::BadZone { range }, span?);
+        if context.scid != context.last {
+            self.fault(zone_with_range(), span?);
+        } else if context.scid == ScId::DEFAULT {
+            let message = "ScID 2 is default, which cannot be a <zone>";
+            let help = "choose a ScID of 3 or higher";
+            self.fault(Problem::new("bad-zone", message, help), span?);
         }
         Some(context)
     }
@@ -69,12 +72,9 @@ impl Reader<'_> {
         let word = self.keyword(&value, "mode", &modes.map(Mode::name))?;
         let mode = modes.into_iter().find(|mode| mode.name() == word);
         if self.part != 0 && mode == Some(Mode::Permissive) {
-            self.faults.push(Report::new(
-                "not-delegated",
-                "an included file cannot make a zone permissive",
-                "remove the attribute, and get the zone's rules from `dsictl policy learn --enforced`",
-                value.span,
-            ));
+            let message = "an included file cannot make a zone permissive";
+            let help = "remove the attribute, and get the zone's rules from `dsictl policy learn --enforced`";
+            self.fault(Problem::new("not-delegated", message, help), value.span);
         }
         mode
     }
@@ -84,11 +84,15 @@ impl Reader<'_> {
         self.children::<0>(node, &[], []);
         let value = self.required_attribute(node, "sha256")?;
         let Some(sha256) = ProgramDigest::from_hex(&value.text) else {
-            let kind = DiagnosticKind::BadDigest {
-                length: value.text.chars().count(),
-                stray: value.text.chars().find(|c| !c.is_ascii_hexdigit()),
+            let length = value.text.chars().count();
+            let message = match value.text.chars().find(|c| !c.is_ascii_hexdigit()) {
+                Some(stray) => {
+                    format!("the SHA-256 contains {stray:?}, which is not a hexadecimal digit")
+                }
+                None => format!("a SHA-256 has 64 hexadecimal digits, and this one has {length}"),
             };
-            return self.none(kind, value.span);
+            let help = "`dsictl program pin FILE` prints the element for a program";
+            return self.none(Problem::new("bad-digest", message, help), value.span);
         };
         Some(Body::Program {
             zone: zone?,
@@ -123,7 +127,10 @@ impl Reader<'_> {
             self.possible_cgroup(&cgroup)?;
         }
         if whose.is_any() && path.is_empty() {
-            return self.none(DiagnosticKind::EmptyWorkload, self.tag(node));
+            let message = "the <workload> has no unit, cgroup, user or path, and no container, image or k8s_namespace";
+            let help = "specify which processes it selects: <workload unit=\"shop.service\"/>";
+            let problem = Problem::new("empty-workload", message, help);
+            return self.none(problem, self.tag(node));
         }
         Some(Body::Workload {
             zone: zone?,
@@ -145,17 +152,28 @@ impl Reader<'_> {
             items.extend(read(self, &Value { text, span }));
         }
         if seen.is_empty() {
-            return self.none(DiagnosticKind::EmptyList { attribute }, list.span.clone());
+            let message = format!("the list {attribute} is empty");
+            let help = format!("list at least one item in {attribute}");
+            return self.none(Problem::new("empty", message, help), list.span.clone());
         }
         (items.len() == seen.len()).then_some(items)
     }
 
     pub(crate) fn bad_path<T>(&mut self, value: &Value, socket: bool) -> Option<T> {
         let found = shown(&value.text);
-        self.none(
-            DiagnosticKind::BadPath { found, socket },
-            value.span.clone(),
-        )
+        let (message, help) = if socket {
+            (
+                format!("{found} is not the name of an AF_UNIX socket"),
+                "write /run/shop/socket, /run/shop/* for everything below a directory, or @name for \
+                    an abstract socket; at most 108 bytes, without spaces, commas, . or ..",
+            )
+        } else {
+            (
+                format!("{found} is not the absolute path of a program"),
+                "write a path like /usr/sbin/nginx: at most 512 bytes, without *, . or ..",
+            )
+        };
+        self.none(Problem::new("bad-path", message, help), value.span.clone())
     }
 
     pub(super) fn peers(&mut self, attribute: &'static str, list: &Value) -> Option<Peers> {
@@ -188,8 +206,10 @@ impl Reader<'_> {
             (IpAddr::V4(mask), 32)
                 if mask.octets()[0] == 255 && !mask.is_broadcast() && is_netmask(mask) =>
             {
-                let found = mask.to_string();
-                self.none(DiagnosticKind::LoneNetmask { found }, item.span.clone())
+                let message = format!("{mask} is a netmask, but is listed as an address");
+                let help = format!("join it to its address with a slash: ADDRESS/{mask}");
+                let problem = Problem::new("bad-netmask", message, help);
+                self.none(problem, item.span.clone())
             }
             network => Some(network),
         }
@@ -202,7 +222,7 @@ impl Reader<'_> {
         };
         let (first, last) = self.bounds(Id::ScId, first, last, item)?;
         match self.declared.all().first_missing(first, last) {
-            Some(found) => self.none(DiagnosticKind::Undeclared { found }, item.span.clone()),
+            Some(found) => self.none(Problem::undeclared(found), item.span.clone()),
             None => Some(Zones::of(vec![(first, last)])),
         }
     }
@@ -239,4 +259,9 @@ impl Reader<'_> {
 fn is_address(word: &str) -> bool {
     let is_numeric = word.starts_with(|c: char| c.is_ascii_digit());
     word.contains(':') || (is_numeric && word.contains(['.', '/']))
+}
+
+fn zone_with_range() -> Problem {
+    let help = "write a <zone> for each ScID, or declare the range with a <context>";
+    Problem::new("bad-zone", "a <zone> has one ScID, not a range", help)
 }

@@ -8,7 +8,7 @@ use super::elements::Value;
 use super::groups::range_of;
 use super::includes::Include;
 use super::reader::Reader;
-use crate::diagnostics::Report;
+use crate::diagnostics::Problem;
 use crate::language::UNSELECTED;
 use crate::policy::{ContainerSelector, Context, Defaults, Zones};
 use dsi_engine::ScId;
@@ -35,14 +35,11 @@ impl Reader<'_> {
         }
         let all = Zones::of(vec![(ScId::DEFAULT.0, ScId::OUTSIDE.0 - 1)]);
         let Some(&(_, highest)) = all.minus(&Zones::of(taken)).runs().last() else {
-            self.faults.push(Report::new(
-                "no-free-scid",
-                format!(
-                    "the policy selects containers, but leaves no ScID for the zone {UNSELECTED}"
-                ),
-                "shorten a range of ScIDs by one",
-                self.tag(root),
-            ));
+            let message = format!(
+                "the policy selects containers, but leaves no ScID for the zone {UNSELECTED}"
+            );
+            let help = "shorten a range of ScIDs by one";
+            self.fault(Problem::new("no-free-scid", message, help), self.tag(root));
             return None;
         };
         let context = Context {
@@ -58,12 +55,12 @@ impl Reader<'_> {
 
     /// Reports that a document names the zone, and does not have it.
     pub(super) fn without_unselected_zone<T>(&mut self, name: &Value) -> Option<T> {
-        self.faults.push(Report::new(
-            "no-container-selector",
-            format!("the policy selects no container, so it has no zone {UNSELECTED}, and all containers run in default"),
-            "add a <workload> with container, image or k8s_namespace to a zone, or remove this name",
-            name.span.clone(),
-        ));
+        let message = format!(
+            "the policy selects no container, so it has no zone {UNSELECTED}, and all containers run in default"
+        );
+        let help = "add a <workload> with container, image or k8s_namespace to a zone, or remove this name";
+        let problem = Problem::new("no-container-selector", message, help);
+        self.fault(problem, name.span.clone());
         None
     }
 }

@@ -4,7 +4,7 @@
 
 use super::elements::Value;
 use super::reader::Reader;
-use crate::diagnostics::{DiagnosticKind, Id, MAX_ERRORS, Report, bad_word, nearest, shown};
+use crate::diagnostics::{Id, MAX_ERRORS, Problem, nearest, shown};
 use crate::language::{MAX_NAME, UNSELECTED};
 use crate::policy::Permissions;
 use crate::policy::{Nodes, Zones};
@@ -76,7 +76,7 @@ impl Reader<'_> {
                 Some((_, bit)) => bits = bits.map(|bits| bits | bit),
                 None => {
                     let known: Vec<&'static str> = names.iter().map(|(name, _)| *name).collect();
-                    bits = self.none(bad_word(what, word, &known), span);
+                    bits = self.none(Problem::bad_word(what, word, &known), span);
                 }
             }
         }
@@ -123,11 +123,14 @@ impl Reader<'_> {
         match zones.only() {
             Some(scid) => Some(scid),
             None => {
-                let kind = DiagnosticKind::SeveralZones {
-                    found: value.text.clone(),
-                    zones: zones.count(),
-                };
-                self.none(kind, value.span.clone())
+                let message = format!(
+                    "expected one zone, but {} has {}",
+                    value.text,
+                    zones.count()
+                );
+                let help = "name one zone; use its number if it is part of a range";
+                let problem = Problem::new("several-zones", message, help);
+                self.none(problem, value.span.clone())
             }
         }
     }
@@ -147,7 +150,7 @@ impl Reader<'_> {
                 },
             },
             Numeral::Number(found @ 0..=1) => {
-                return self.none(DiagnosticKind::Reserved { found }, value.span.clone());
+                return self.none(Problem::reserved_scid(found), value.span.clone());
             }
             number => {
                 let scid = self.in_range(Id::ScId, number, value)?;
@@ -160,11 +163,7 @@ impl Reader<'_> {
             }
         };
         if zones.is_outside() && zone == Zone::Inside {
-            let element = what.to_owned();
-            return self.none(
-                DiagnosticKind::OutsideNotAllowed { element },
-                value.span.clone(),
-            );
+            return self.none(Problem::outside_not_allowed(what), value.span.clone());
         }
         Some(zones)
     }
@@ -206,11 +205,13 @@ impl Reader<'_> {
         match nodes.only() {
             Some(snid) => Some(snid),
             None => {
-                let kind = DiagnosticKind::SeveralNodes {
-                    found: value.text.clone(),
-                    nodes: nodes.count(),
-                };
-                self.none(kind, value.span.clone())
+                let message = format!(
+                    "expected one node, but {} has {}",
+                    value.text,
+                    nodes.count()
+                );
+                let problem = Problem::new("several-nodes", message, "name one node");
+                self.none(problem, value.span.clone())
             }
         }
     }
@@ -220,21 +221,13 @@ impl Reader<'_> {
             return self.without_unselected_zone(value);
         }
         if !is_name(&value.text) {
-            return self.none(
-                DiagnosticKind::BadId {
-                    id,
-                    found: shown(&value.text),
-                },
-                value.span.clone(),
-            );
+            return self.none(Problem::bad_id(id, &shown(&value.text)), value.span.clone());
         }
         if id == Id::ScId && self.declared.sets.addresses.contains_key(&value.text) {
-            self.faults.push(Report::new(
-                "set-as-zone",
-                format!("{} is a set of addresses, not a zone", value.text),
-                "name it in from or to, or name outside here and the set in an <address>",
-                value.span.clone(),
-            ));
+            let message = format!("{} is a set of addresses, not a zone", value.text);
+            let help = "name it in from or to, or name outside here and the set in an <address>";
+            let problem = Problem::new("set-as-zone", message, help);
+            self.fault(problem, value.span.clone());
             return None;
         }
         // Each suggestion of a similar name searches all declared names, so none is made if there are very many errors
@@ -261,39 +254,54 @@ impl Reader<'_> {
                 self.declared.nodes_of.keys().map(String::as_str),
             ),
         };
-        let nearest = nearest.map(str::to_owned);
-        self.none(
-            DiagnosticKind::UnknownName {
-                id,
-                found: shown(&value.text),
-                nearest,
-            },
-            value.span.clone(),
-        )
+        let found = shown(&value.text);
+        let message = match id {
+            Id::ScId => format!("unknown zone {found}"),
+            Id::SnId => format!("unknown node {found}"),
+        };
+        let help = match nearest {
+            Some(name) => format!("did you mean {name}?"),
+            None => {
+                let (section, element) = id.section();
+                format!(
+                    "declare it: <{element} {}=\"...\" name=\"{found}\"/> in <{section}>",
+                    id.name()
+                )
+            }
+        };
+        let problem = Problem::new("unknown-name", message, help);
+        self.none(problem, value.span.clone())
     }
 
     pub(super) fn in_range(&mut self, id: Id, number: Numeral, value: &Value) -> Option<u32> {
-        let (low, high) = match id {
-            Id::ScId => (ScId::DEFAULT.0, ScId::OUTSIDE.0 - 1),
-            Id::SnId => (1, SnId::MAX),
-        };
-        let kind = match number {
+        let (low, high) = id.range();
+        let problem = match number {
             Numeral::Number(n) if n >= u64::from(low) && n <= u64::from(high) => {
                 return u32::try_from(n).ok();
             }
-            Numeral::Number(_) | Numeral::TooLarge => DiagnosticKind::OutOfRange {
-                id,
-                found: shown(&value.text),
-            },
-            Numeral::Malformed => DiagnosticKind::BadNumber {
-                found: shown(&value.text),
-            },
-            Numeral::Not => DiagnosticKind::BadId {
-                id,
-                found: shown(&value.text),
-            },
+            Numeral::Number(_) | Numeral::TooLarge => {
+                let message = format!("{} {} is out of range", id.name(), shown(&value.text));
+                let help = match id {
+                    Id::ScId => format!(
+                        "a policy's ScIDs range from {low} to {high}; write outside for a peer without a label"
+                    ),
+                    Id::SnId => format!(
+                        "SnIDs range from {low} to {high}; omit the element to match any node"
+                    ),
+                };
+                Problem::new("out-of-range", message, help)
+            }
+            Numeral::Malformed => {
+                let message = format!(
+                    "the number {} has a sign or leading zeros",
+                    shown(&value.text)
+                );
+                let help = "write only decimal digits, without leading zeros";
+                Problem::new("bad-number", message, help)
+            }
+            Numeral::Not => Problem::bad_id(id, &shown(&value.text)),
         };
-        self.none(kind, value.span.clone())
+        self.none(problem, value.span.clone())
     }
 
     pub(crate) fn ports(&mut self, value: &Value) -> Option<(u16, u16)> {
@@ -306,18 +314,18 @@ impl Reader<'_> {
             None => (port(&value.text), port(&value.text)),
         };
         let (Some(first), Some(last)) = (first, last) else {
-            return self.none(
-                DiagnosticKind::BadPort {
-                    found: shown(&value.text),
-                },
-                value.span.clone(),
+            let message = format!(
+                "{} is neither a port nor a range of ports",
+                shown(&value.text)
             );
+            let help = "write a port from 1 to 65535, or a range like 8800-8899";
+            return self.none(Problem::new("bad-port", message, help), value.span.clone());
         };
         if first > last {
-            return self.none(
-                DiagnosticKind::PortsReversed { first, last },
-                value.span.clone(),
-            );
+            let message = format!("the port range {first}-{last} is empty");
+            let help = format!("write {last}-{first}");
+            let problem = Problem::new("ports-reversed", message, help);
+            return self.none(problem, value.span.clone());
         }
         Some((first, last))
     }
@@ -325,8 +333,8 @@ impl Reader<'_> {
     /// The bits of phases that an attribute of an element names.
     pub(super) fn phases(&mut self, value: &Value, node: Node<'_, '_>) -> Option<u8> {
         if value.text.chars().all(is_separator) {
-            let kind = bad_word("phase", "", &phase_names());
-            return self.none(kind, self.tag(node));
+            let problem = Problem::bad_word("phase", "", &phase_names());
+            return self.none(problem, self.tag(node));
         }
         let mut bits = Some(0);
         for (word, span) in self.words(value) {
@@ -346,8 +354,8 @@ impl Reader<'_> {
         match Phase::from_name(&value.text.to_ascii_lowercase()) {
             Some(phase) => Some(phase),
             None => {
-                let kind = bad_word("phase", &value.text, &phase_names());
-                self.none(kind, value.span.clone())
+                let problem = Problem::bad_word("phase", &value.text, &phase_names());
+                self.none(problem, value.span.clone())
             }
         }
     }
@@ -366,12 +374,17 @@ impl Reader<'_> {
         match seconds(&value.text) {
             None if seconds(&format!("{}Z", value.text)).is_some() => {
                 let found = shown(&value.text);
-                self.none(DiagnosticKind::NoTimeZone { found }, value.span.clone())
+                let message = format!("{found} has no time zone");
+                let help = format!("write {found}Z for UTC, or add an offset like +01:00");
+                self.none(Problem::new("bad-time", message, help), value.span.clone())
             }
             Some(seconds) => Some(seconds),
             None => {
                 let found = shown(&value.text);
-                self.none(DiagnosticKind::BadTime { found }, value.span.clone())
+                let message = format!("{found} is not a valid time");
+                let help = "use whole seconds, like 2027-01-01T00:00:00Z or 2027-01-01T01:00:00+01:00; `date -u \
+                            +%FT%TZ` prints the current time";
+                self.none(Problem::new("bad-time", message, help), value.span.clone())
             }
         }
     }
@@ -391,7 +404,17 @@ impl Reader<'_> {
                     Some(Numeral::Number(mask.to_bits().leading_ones().into())),
                 ),
                 Ok(mask) => {
-                    return self.none(DiagnosticKind::BadNetmask { mask }, value.span.clone());
+                    let message =
+                        format!("{mask} is not a netmask: its one bits do not form a prefix");
+                    let help = match mask.to_bits().leading_zeros() {
+                        bits if bits == mask.to_bits().count_zeros() => {
+                            format!("if it is a wildcard mask, write /{bits}")
+                        }
+                        _ => "write a prefix length like /24, or a netmask like /255.255.255.0"
+                            .into(),
+                    };
+                    let problem = Problem::new("bad-netmask", message, help);
+                    return self.none(problem, value.span.clone());
                 }
                 Err(_) => (address, Some(numeral(bits))),
             },
@@ -422,10 +445,11 @@ impl Reader<'_> {
         }
         let first = first_address(address, bits);
         if first != address {
-            let fault = DiagnosticKind::HostBits {
-                address: address.to_string(),
-                network: format!("{first}/{bits}"),
-            };
+            let network = format!("{first}/{bits}");
+            let message = "the address has host bits set";
+            let help =
+                format!("write {network} for the network, or {address} for the single address");
+            let fault = Problem::new("host-bits", message, help);
             return self.none(fault, value.span.clone());
         }
         Some((address, bits))
@@ -433,10 +457,14 @@ impl Reader<'_> {
 
     fn bad_address<T>(&mut self, value: &Value, instead: Option<String>) -> Option<T> {
         let found = shown(&value.text);
-        self.none(
-            DiagnosticKind::BadAddress { found, instead },
-            value.span.clone(),
-        )
+        let message = match instead {
+            Some(_) => format!("{found} is an IPv4 address in IPv6 notation"),
+            None => format!("{found} is not an IP address or network"),
+        };
+        let usual = "an address like 192.0.2.7 or 2001:db8::7, or a network like 192.0.2.0/24 or 2001:db8::/32";
+        let help = format!("write {}", instead.as_deref().unwrap_or(usual));
+        let problem = Problem::new("bad-address", message, help);
+        self.none(problem, value.span.clone())
     }
 
     pub(crate) fn keyword(
@@ -450,7 +478,10 @@ impl Reader<'_> {
             .find(|word| word.eq_ignore_ascii_case(&value.text))
         {
             Some(word) => Some(word),
-            None => self.none(bad_word(what, &value.text, known), value.span.clone()),
+            None => self.none(
+                Problem::bad_word(what, &value.text, known),
+                value.span.clone(),
+            ),
         }
     }
 
@@ -458,17 +489,15 @@ impl Reader<'_> {
         if is_name(&value.text) {
             Some(value)
         } else {
-            self.none(
-                DiagnosticKind::BadName {
-                    found: shown(&value.text),
-                },
-                value.span,
-            )
+            let message = format!("{:?} is not a valid name", shown(&value.text));
+            let help = "a name starts with a letter or _, continues with letters, digits, _ . or -, and has at most \
+                        64 characters";
+            self.none(Problem::new("bad-name", message, help), value.span)
         }
     }
 
     /// Records a declaration, and reports it if the same key was declared before.
-    pub(super) fn once<K: std::hash::Hash + Eq + ToString>(
+    pub(super) fn once<K: std::hash::Hash + Eq + std::fmt::Display>(
         &mut self,
         seen: &mut HashMap<K, Range<usize>>,
         key: K,
@@ -476,12 +505,15 @@ impl Reader<'_> {
         span: Range<usize>,
     ) {
         if let Some(first) = seen.get(&key) {
-            let kind = DiagnosticKind::Redeclared {
-                what,
-                found: key.to_string(),
+            let message = format!("{what} {key} is declared twice");
+            let help = if what == "program" {
+                "remove one of the two; a pin covers every file with that content"
+            } else {
+                "remove or rename one of the two"
             };
+            let problem = Problem::new("redeclared", message, help);
             self.faults
-                .push(Report::of(kind, span).with(first.clone(), "first declared here"));
+                .push(problem.at(span).with(first.clone(), "first declared here"));
         } else {
             seen.insert(key, span);
         }

@@ -3,7 +3,7 @@
 
 use super::tokens::part;
 use crate::analysis::question::When;
-use crate::diagnostics::{DiagnosticKind, bad_word, nearest, shown};
+use crate::diagnostics::{Problem, nearest, shown};
 use crate::parse::{Reader, Value, Zone};
 use dsi_engine::ScId;
 use dsi_engine::instance::ANY_USER;
@@ -34,21 +34,19 @@ impl Reader<'_> {
             match word.text.to_ascii_lowercase().as_str() {
                 "phase" => {
                     let Some(phase) = rest.next() else {
-                        return self.none(DiagnosticKind::MissingPart { what: "phase" }, end);
+                        return self.none(Problem::missing_part("phase"), end);
                     };
                     if tail.when.phase.is_some() {
-                        let what = "phase";
-                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+                        self.fault(Problem::repeated_part("phase"), word.span.clone());
                     }
                     tail.when.phase = self.phase(phase);
                 }
                 "at" => {
                     let Some(time) = rest.next() else {
-                        return self.none(DiagnosticKind::MissingPart { what: "time" }, end);
+                        return self.none(Problem::missing_part("time"), end);
                     };
                     if tail.when.time.is_some() {
-                        let what = "at";
-                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+                        self.fault(Problem::repeated_part("at"), word.span.clone());
                     }
                     tail.when.time = self.time(time);
                 }
@@ -58,21 +56,18 @@ impl Reader<'_> {
                 "path" => {
                     let what = "path";
                     let Some(path) = rest.next() else {
-                        return self.none(DiagnosticKind::MissingPart { what }, end);
+                        return self.none(Problem::missing_part(what), end);
                     };
                     if tail.path.replace(part(path, 0..path.text.len())).is_some() {
-                        self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+                        self.fault(Problem::repeated_part(what), word.span.clone());
                     }
                 }
                 "becomes" => {
                     let Some(zone) = rest.next() else {
-                        return self.none(DiagnosticKind::MissingPart { what: "zone" }, end);
+                        return self.none(Problem::missing_part("zone"), end);
                     };
                     if tail.becomes.is_some() {
-                        self.fault(
-                            DiagnosticKind::RepeatedPart { what: "becomes" },
-                            word.span.clone(),
-                        );
+                        self.fault(Problem::repeated_part("becomes"), word.span.clone());
                     }
                     let scid = self.scid_of(zone, Zone::Inside, "becomes");
                     tail.becomes = Some((scid, word.span.clone()));
@@ -81,13 +76,11 @@ impl Reader<'_> {
                     whole &= self.port_clause(found == "from", word, &mut rest, &end, &mut tail)?
                 }
                 other => {
-                    let kind = match nearest(other, known.into_iter()) {
-                        Some(_) => bad_word("keyword in a question", other, &known),
-                        None => DiagnosticKind::StrayPart {
-                            found: shown(other),
-                        },
+                    let problem = match nearest(other, known.into_iter()) {
+                        Some(_) => Problem::bad_word("keyword in a question", other, &known),
+                        None => Problem::stray_part(&shown(other)),
                     };
-                    self.fault(kind, word.span.clone());
+                    self.fault(problem, word.span.clone());
                 }
             }
         }
@@ -101,7 +94,7 @@ impl Reader<'_> {
         self.reject_becomes(&tail);
         for span in tail.whose.into_iter().chain(tail.path.map(|it| it.span)) {
             let found = shown(&self.source.text()[span.clone()]);
-            self.fault(DiagnosticKind::StrayPart { found }, span);
+            self.fault(Problem::stray_part(&found), span);
         }
         Some(tail.when)
     }
@@ -118,7 +111,7 @@ impl Reader<'_> {
         let what = ["unit", "cgroup", "user"].into_iter().find(|w| *w == found);
         let what = what.unwrap_or_default();
         let Some(value) = rest.next() else {
-            return self.none(DiagnosticKind::MissingPart { what }, end.clone());
+            return self.none(Problem::missing_part(what), end.clone());
         };
         let whose = &mut tail.when.whose;
         let twice = match what {
@@ -126,7 +119,7 @@ impl Reader<'_> {
             _ => !whose.name.is_empty(),
         };
         if twice {
-            self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+            self.fault(Problem::repeated_part(what), word.span.clone());
         }
         match what {
             "unit" => whose.name = self.unit(value)?,
@@ -150,8 +143,9 @@ impl Reader<'_> {
             match rest.next() {
                 Some(port) if port.text.eq_ignore_ascii_case("port") => rest.next(),
                 Some(other) => {
-                    let kind = bad_word("keyword in a question", &other.text, &["port"]);
-                    return self.none(kind, other.span.clone());
+                    let problem =
+                        Problem::bad_word("keyword in a question", &other.text, &["port"]);
+                    return self.none(problem, other.span.clone());
                 }
                 None => None,
             }
@@ -159,13 +153,13 @@ impl Reader<'_> {
             rest.next()
         };
         let Some(number) = number else {
-            return self.none(DiagnosticKind::MissingPart { what: "port" }, end.clone());
+            return self.none(Problem::missing_part("port"), end.clone());
         };
         let slot = if from { &mut tail.from } else { &mut tail.port };
         let twice = slot.is_some();
         if twice {
             let what = if from { "from port" } else { "port" };
-            self.fault(DiagnosticKind::RepeatedPart { what }, word.span.clone());
+            self.fault(Problem::repeated_part(what), word.span.clone());
         }
         let ports = self.ports(number);
         let valid = ports.is_some();

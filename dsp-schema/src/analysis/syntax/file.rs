@@ -4,7 +4,7 @@
 use super::tokens::part;
 use super::verb::{Verb, classes_of};
 use crate::analysis::{FileQuestion, When};
-use crate::diagnostics::DiagnosticKind;
+use crate::diagnostics::Problem;
 use crate::parse::{Reader, Value};
 use dsi_engine::files::Access;
 use std::ops::Range;
@@ -36,7 +36,7 @@ impl Reader<'_> {
         end: Range<usize>,
     ) -> Option<(FileQuestion, When)> {
         let [subject, permission, path, rest @ ..] = words else {
-            return self.none(DiagnosticKind::MissingPart { what: "path" }, end);
+            return self.none(Problem::missing_part("path"), end);
         };
         let subject = self.end(subject, "subject", &[Verb::Execute]);
         let start = permission.text.find(':').map_or(0, |colon| colon + 1);

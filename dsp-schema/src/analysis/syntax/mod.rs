@@ -20,7 +20,7 @@ mod within;
 use super::compiled::Compiled;
 use super::query::{ExpectedAnswer, Query, Topic};
 use super::question::{When, Within};
-use crate::diagnostics::{DiagnosticKind, Diagnostics, Report, Source};
+use crate::diagnostics::{Diagnostics, Problem, Source};
 use crate::input::encoding;
 use crate::language::MAX_SOURCE_LEN;
 use crate::parse::{Reader, Value};
@@ -101,7 +101,7 @@ fn expectations(
     policy: &Compiled,
 ) -> Result<Vec<ExpectedAnswer>, Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
-        let fault = Report::of(DiagnosticKind::TooLarge { len: bytes.len() }, 0..0);
+        let fault = Problem::too_large(bytes.len()).at(0..0);
         return Err(Diagnostics::new(Source::new(name, ""), vec![fault]));
     }
     let text = encoding::decode(name, bytes)?;
@@ -126,7 +126,14 @@ fn expectations(
                 Some(_) => {
                     let Value { text: word, span } = question[1].clone();
                     let classes = classes_of(&word);
-                    reader.fault(DiagnosticKind::Ambiguous { word, classes }, span);
+                    let message = format!(
+                        "{word} is a permission of several classes: {}",
+                        classes.join(", ")
+                    );
+                    let words =
+                        Vec::from_iter(classes.iter().map(|class| format!("{class}:{word}")));
+                    let help = format!("write {}", words.join(" or "));
+                    reader.fault(Problem::new("ambiguous-permission", message, help), span);
                 }
                 None => {}
             }
@@ -135,10 +142,8 @@ fn expectations(
     }
     if found.is_empty() && reader.faults.is_empty() {
         // A file without expectations is an error, because every policy would pass it.
-        let kind = DiagnosticKind::MissingPart {
-            what: "expectation",
-        };
-        reader.fault(kind, text.len()..text.len());
+        let problem = Problem::missing_part("expectation");
+        reader.fault(problem, text.len()..text.len());
     }
     let faults = reader.faults;
     if faults.is_empty() {

@@ -4,7 +4,7 @@
 use super::tokens::part;
 use super::verb::Verb;
 use crate::analysis::{Compiled, Operation, ProtocolQuestion, When};
-use crate::diagnostics::DiagnosticKind;
+use crate::diagnostics::Problem;
 use crate::parse::{Reader, Value};
 use dsi_engine::ScId;
 use dsi_engine::protocols::from_name;
@@ -58,8 +58,8 @@ impl Reader<'_> {
         };
         let mut ends = [question.source].into_iter().chain(question.target);
         if ends.all(|it| it.scid == ScId::OUTSIDE) {
-            let kind = DiagnosticKind::WrongEnds { multicast: false };
-            return self.none(kind, subject.span.clone());
+            let problem = Problem::no_zone();
+            return self.none(problem, subject.span.clone());
         }
         Some((question, when))
     }

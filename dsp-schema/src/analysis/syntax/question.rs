@@ -8,7 +8,7 @@ use crate::analysis::compiled::Compiled;
 use crate::analysis::operation::Operation;
 use crate::analysis::paths::SocketPath;
 use crate::analysis::question::{End, Program, Question, When};
-use crate::diagnostics::{DiagnosticKind, nearest, shown};
+use crate::diagnostics::{Problem, nearest, shown};
 use crate::parse::{Reader, Value, Zone};
 use crate::policy::is_program_path;
 use dsi_engine::{ScId, SnId};
@@ -24,10 +24,10 @@ impl Reader<'_> {
         end: Range<usize>,
     ) -> Option<(Vec<Question>, When)> {
         let Some(subject) = words.first() else {
-            return self.none(DiagnosticKind::MissingPart { what: "subject" }, end);
+            return self.none(Problem::missing_part("subject"), end);
         };
         let Some(permission) = words.get(1) else {
-            return self.none(DiagnosticKind::MissingPart { what: "permission" }, end);
+            return self.none(Problem::missing_part("permission"), end);
         };
         let Some(verbs) = self.verbs(permission, subject, words.get(2)) else {
             // The permission is invalid, but the question's subject and object are still checked as far as possible.
@@ -49,7 +49,7 @@ impl Reader<'_> {
         });
         let object = if system { None } else { words.get(2) };
         if !system && object.is_none() {
-            return self.none(DiagnosticKind::MissingPart { what: "object" }, end);
+            return self.none(Problem::missing_part("object"), end);
         }
         let rest = words.get(if system { 2 } else { 3 }..).unwrap_or(&[]);
         let before = self.faults.len();
@@ -61,7 +61,7 @@ impl Reader<'_> {
         let executes = matches!(verbs[..], [Verb::Execute | Verb::Start]);
         if let Some(span) = tail.whose.clone().filter(|_| !executes) {
             let found = self.source.text()[span.clone()].to_owned();
-            self.fault(DiagnosticKind::StrayPart { found }, span);
+            self.fault(Problem::stray_part(&found), span);
         }
         // Of the classes that have `connect` or `send`, only the network's has ports.
         let is_of_socket = |verb: &&Verb| matches!(verb, Verb::Operation(Operation::Socket(_)));
@@ -126,11 +126,7 @@ impl Reader<'_> {
             let start = word.text.len() - rest.len();
             let address = part(word, start..word.text.len());
             if !network {
-                let element = what.to_owned();
-                return self.none(
-                    DiagnosticKind::OutsideNotAllowed { element },
-                    word.span.clone(),
-                );
+                return self.none(Problem::outside_not_allowed(what), word.span.clone());
             }
             let network = self.network(&address)?;
             return Some(End {
@@ -146,7 +142,7 @@ impl Reader<'_> {
         let scid = self.scid_of(&part(word, 0..at), zone, what);
         let snid = self.snid_of(&node);
         if scid == Some(ScId::OUTSIDE) {
-            self.fault(DiagnosticKind::NodeOutside, node.span);
+            self.fault(Problem::node_outside(), node.span);
         }
         Some(End::of(scid?, snid?))
     }
@@ -177,11 +173,16 @@ impl Reader<'_> {
         } else if let (Some((_, span)), Operation::Connection | Operation::Multicast) =
             (&tail.from, deed)
         {
-            self.fault(DiagnosticKind::IdlePort { outside: true }, span.clone());
+            let message = "connections and multicast are not checked by source port";
+            let help = "rules match the target's port; omit the source port";
+            self.fault(Problem::new("idle-port", message, help), span.clone());
         }
         let local = matches!(deed, Operation::Socket(_) | Operation::Process(_));
         if let (Some(at), true, false) = (at, local, object.node.is_none()) {
-            self.fault(DiagnosticKind::NodeOfObject, at.span.clone());
+            let message = "a process can access only sockets and processes on its own node";
+            let help = "name the node of the subject: SUBJECT@NODE";
+            let problem = Problem::new("node-of-object", message, help);
+            self.fault(problem, at.span.clone());
         }
         Some(if verb == Verb::Receive {
             // With `receive`, the question's object sends the datagram. The `port` clause still gives the object's
@@ -248,19 +249,16 @@ impl Reader<'_> {
     /// Reports the port clauses of a question that has no ports.
     pub(super) fn reject_ports(&mut self, tail: &Clauses) {
         for (_, span) in [&tail.port, &tail.from].into_iter().flatten() {
-            self.fault(DiagnosticKind::IdlePort { outside: false }, span.clone());
+            let message = "this permission does not depend on a port";
+            let help = "omit the port; a socket on a labelled port has the ScID that its <socket_label> assigns";
+            self.fault(Problem::new("idle-port", message, help), span.clone());
         }
     }
 
     /// Reports the `becomes` clause of a question in which no process changes its zone.
     pub(super) fn reject_becomes(&mut self, tail: &Clauses) {
         if let Some((_, span)) = &tail.becomes {
-            self.fault(
-                DiagnosticKind::StrayPart {
-                    found: "becomes".to_owned(),
-                },
-                span.clone(),
-            );
+            self.fault(Problem::stray_part("becomes"), span.clone());
         }
     }
 
@@ -290,7 +288,7 @@ impl Reader<'_> {
             }),
             _ => {
                 let found = format!("path {}", shown(&path.text));
-                self.none(DiagnosticKind::StrayPart { found }, path.span.clone())
+                self.none(Problem::stray_part(&found), path.span.clone())
             }
         }
     }
@@ -300,7 +298,15 @@ impl Reader<'_> {
         let multicast = verb == Verb::Operation(Operation::Multicast);
         if outside == [true, true] || (multicast && outside == [false, false]) {
             let multicast = multicast && outside == [false, false];
-            self.fault(DiagnosticKind::WrongEnds { multicast }, word.span.clone());
+            let problem = if multicast {
+                let message = "multicast applies only between a zone and outside";
+                let help = "make outside the object for multicast that a zone sends, or the subject for multicast \
+                            that it receives";
+                Problem::new("wrong-ends", message, help)
+            } else {
+                Problem::no_zone()
+            };
+            self.fault(problem, word.span.clone());
         }
     }
 }

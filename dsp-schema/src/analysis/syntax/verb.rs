@@ -3,7 +3,7 @@
 
 use super::tokens::part;
 use crate::analysis::operation::Operation;
-use crate::diagnostics::bad_word;
+use crate::diagnostics::Problem;
 use crate::parse::{Reader, Value};
 use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
 
@@ -124,7 +124,7 @@ impl Reader<'_> {
                 Some(class) => format!("{class} permission"),
                 None => "permission".to_owned(),
             };
-            return self.none(bad_word(&what, &name.text, &words), name.span);
+            return self.none(Problem::bad_word(&what, &name.text, &words), name.span);
         }
         Some(meant.into_iter().map(|(.., verb)| *verb).collect())
     }

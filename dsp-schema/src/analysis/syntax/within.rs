@@ -6,7 +6,7 @@
 use super::tokens::part;
 use crate::analysis::question::Within;
 use crate::analysis::sets::{addresses_of, ports_of};
-use crate::diagnostics::{Report, nearest, shown};
+use crate::diagnostics::{Problem, nearest, shown};
 use crate::parse::{Reader, Value};
 use crate::policy::Names;
 use crate::policy::Sets;
@@ -72,8 +72,7 @@ impl Reader<'_> {
         if let Some(set) = like.filter(|_| !has_dot) {
             let message = format!("unknown set of addresses {}", shown(&name.text));
             let help = format!("did you mean {set}?");
-            self.faults
-                .push(Report::new("unknown-set", message, help, name.span));
+            self.fault(Problem::new("unknown-set", message, help), name.span);
             return None;
         }
         self.host(&name)
