@@ -7,7 +7,7 @@
 //!                                                                 view ──analysis──▶ answers, differences
 //! ```
 //!
-//! An [`IncrementalPolicy`] gives the same model of a changed document as [`Policy::parse`] does, and parses only the changes.
+//! An [`IncrementalPolicy`] gives the same model of a changed document as [`Policy::parse_stored`] does, and parses only the changes.
 //!
 //! All functions are pure: nothing here reads a file, a clock or the network, and equal input gives equal bytes.
 

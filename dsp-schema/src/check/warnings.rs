@@ -6,7 +6,7 @@ use super::conflicts::named;
 use super::consent::Sides;
 use super::{containers, workloads};
 use crate::diagnostics::{Collector, Diagnostics, Problem, Source, zone_in_words};
-use crate::input::{encoding, files};
+use crate::input::{encoding, files, stored};
 use crate::policy::{Body, Class, Nodes, Piece, Policy, Rule, Sets, Zones};
 use crate::text::rfc3339;
 use dsi_engine::permission::{ASSOCIATE, CLOSED, REQUEST};
@@ -72,7 +72,7 @@ fn all_warnings(
 
 /// The text of a document that has been parsed.
 pub(super) fn source(name: &str, bytes: &[u8]) -> Source {
-    let files = files::unpack(name, bytes).unwrap_or_default();
+    let files = stored::unpack(name, bytes).unwrap_or_default();
     let texts = files
         .iter()
         .map(|file| encoding::decode(name, &file.bytes).unwrap_or_default());

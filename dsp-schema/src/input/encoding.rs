@@ -2,11 +2,11 @@
 //! From the bytes of a file to its text, and back. The bytes are what is stored and hashed; the text is what the XML parser
 //! reads, and what spans index.
 //!
-//! A byte order mark, or the first character of UTF-16, decides the encoding whatever the declaration says, because
-//! editors convert a file without updating its declaration. Otherwise the declaration decides, and without one it is UTF-8.
+//! A byte order mark decides the encoding. Otherwise the XML declaration does, and without one it is UTF-8.
 
 use crate::diagnostics::{Diagnostics, Problem, Source, shown};
 use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use quick_xml::events::Event;
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -27,23 +27,28 @@ pub fn decode<'b>(name: &str, bytes: &'b [u8]) -> Result<Cow<'b, str>, Diagnosti
         let head = String::from_utf8_lossy(&bytes[..label.end]);
         refuse(&head, problem, label)
     })?;
-    let Some(text) = encoding.decode_without_bom_handling_and_without_replacement(bytes) else {
-        let (valid, offset) = valid_prefix(encoding, bytes);
+    let (text, malformed) =
+        match encoding.decode_without_bom_handling_and_without_replacement(bytes) {
+            Some(text) => (text, None),
+            None => valid_prefix(encoding, bytes),
+        };
+    if let Some(offset) = text.find('\0') {
+        let message = format!("NUL character at byte {offset}");
+        let help = "save the file as UTF-8; this may be UTF-16 without a byte order mark, UTF-32, or not a text file";
+        let problem = Problem::new("nul-byte", message, help);
+        return Err(refuse(&text[..offset], problem, offset..offset));
+    }
+    if let Some(offset) = malformed {
         let message = format!("invalid {} at byte {offset}", encoding.name());
         let problem = if encoding == UTF_8 {
-            let help = "save the file as UTF-8, or declare its encoding: <?xml version=\"1.0\" encoding=\"windows-1252\"?>";
+            let help = "save the file as UTF-8, or declare its encoding: \
+                        <?xml version=\"1.0\" encoding=\"windows-1252\"?>";
             Problem::new("not-utf8", message, help)
         } else {
             let help = "save the file as UTF-8, and write encoding=\"UTF-8\"";
             Problem::new("not-in-encoding", message, help)
         };
-        return Err(refuse(&valid, problem, valid.len()..valid.len()));
-    };
-    if let Some(offset) = text.find('\0') {
-        let message = format!("NUL character at byte {offset}");
-        let help = "save the file as UTF-8; this may be UTF-32, or not a text file";
-        let problem = Problem::new("nul-byte", message, help);
-        return Err(refuse(&text[..offset], problem, offset..offset));
+        return Err(refuse(&text, problem, text.len()..text.len()));
     }
     Ok(match indented_declaration(&text) {
         Some([mark, space, declaration, rest]) => [mark, declaration, space, rest].concat().into(),
@@ -81,50 +86,41 @@ fn encoding_of(bytes: &[u8]) -> Result<&'static Encoding, (Problem, Range<usize>
     if let Some((encoding, _)) = Encoding::for_bom(bytes) {
         return Ok(encoding);
     }
-    match bytes {
-        [b'<' | b' ' | b'\t' | b'\r' | b'\n', 0, ..] => return Ok(UTF_16LE),
-        [0, b'<' | b' ' | b'\t' | b'\r' | b'\n', ..] => return Ok(UTF_16BE),
-        _ => {}
-    }
-    let Some(label) = declared_label(bytes) else {
+    let mut reader = quick_xml::Reader::from_reader(bytes.trim_ascii_start());
+    let Ok(Event::Decl(declaration)) = reader.read_event() else {
         return Ok(UTF_8);
     };
-    let found = shown(&String::from_utf8_lossy(&bytes[label.clone()]));
-    match Encoding::for_label(&bytes[label.clone()]) {
-        // The XML declaration names UTF-16 but was readable as ASCII, so the file has been converted to UTF-8.
-        Some(encoding) if encoding == UTF_16LE || encoding == UTF_16BE => Ok(UTF_8),
-        // The file declares a single-byte encoding but is valid UTF-8. It was probably converted, but both readings are
-        // possible.
+    let Some(Ok(label)) = declaration.encoding() else {
+        return Ok(UTF_8);
+    };
+    // A declaration that is readable as ASCII is not in UTF-16, whatever it says.
+    let declared =
+        Encoding::for_label_no_replacement(label.as_bytes()).map(Encoding::output_encoding);
+    let found = shown(&label);
+    let problem = match declared {
+        // Both readings are possible, and the wrong one would change the paths in the policy.
         Some(encoding)
-            if encoding.is_single_byte()
-                && !bytes.is_ascii()
-                && std::str::from_utf8(bytes).is_ok() =>
+            if encoding.is_single_byte() && !bytes.is_ascii() && str::from_utf8(bytes).is_ok() =>
         {
             let message = format!(
                 "the document declares the encoding {found}, but its bytes look like UTF-8"
             );
             let help =
                 "write encoding=\"UTF-8\", or save the file in the encoding that it declares";
-            Err((Problem::new("looks-like-utf8", message, help), label))
+            Problem::new("looks-like-utf8", message, help)
         }
         // In encodings that are not ASCII-compatible, a reviewer could see markup that the parser does not.
-        Some(encoding) if encoding.is_ascii_compatible() => Ok(encoding),
-        _ => Err((Problem::unsupported_encoding(&found), label)),
-    }
-}
-
-/// Where the declaration names an encoding. The XML parser checks its syntax later.
-fn declared_label(bytes: &[u8]) -> Option<Range<usize>> {
-    let rest = bytes.trim_ascii_start().strip_prefix(b"<?xml")?;
-    rest.first().filter(|byte| byte.is_ascii_whitespace())?;
-    let end = rest.iter().position(|byte| *byte == b'?')?;
-    let inner = std::str::from_utf8(&rest[..end]).ok()?;
-    let quoted = inner.split_once("encoding")?.1.trim_start();
-    let quoted = quoted.strip_prefix('=')?.trim_start();
-    let quote = quoted.chars().next().filter(|c| ['"', '\''].contains(c))?;
-    let (label, _) = quoted[1..].split_once(quote)?;
-    let start = label.as_ptr() as usize - bytes.as_ptr() as usize;
-    Some(start..start + label.len())
+        Some(encoding) if encoding.is_ascii_compatible() => return Ok(encoding),
+        _ => Problem::unsupported_encoding(&found),
+    };
+    let start = label
+        .as_bytes()
+        .first()
+        .and_then(|first| bytes.element_offset(first));
+    Err((
+        problem,
+        start.map_or(0..0, |start| start..start + label.len()),
+    ))
 }
 
 /// Splits a text with white space before its declaration into the byte order mark, that space, the declaration and the
@@ -140,7 +136,7 @@ fn indented_declaration(text: &str) -> Option<[&str; 4]> {
 }
 
 /// The text before the first malformed byte, and that byte's offset.
-fn valid_prefix(encoding: &'static Encoding, bytes: &[u8]) -> (String, usize) {
+fn valid_prefix(encoding: &'static Encoding, bytes: &[u8]) -> (Cow<'static, str>, Option<usize>) {
     let mut decoder = encoding.new_decoder_without_bom_handling();
     let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
     let mut text = String::with_capacity(room.unwrap_or_default());
@@ -150,5 +146,5 @@ fn valid_prefix(encoding: &'static Encoding, bytes: &[u8]) -> (String, usize) {
         }
         (_, read) => read,
     };
-    (text, offset)
+    (text.into(), Some(offset))
 }

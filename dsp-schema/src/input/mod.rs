@@ -3,4 +3,5 @@
 
 pub mod encoding;
 pub mod files;
+pub mod stored;
 pub(crate) mod xml;

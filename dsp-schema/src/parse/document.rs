@@ -6,14 +6,17 @@ use super::reader::{Declared, Reader};
 use super::root::Outline;
 use crate::check::{self, Size};
 use crate::diagnostics::{Collector, Diagnostics, Position, Problem, Report, Source};
-use crate::input::encoding;
-use crate::input::files::{self, File};
+use crate::input::files::{self, File, PackError};
 use crate::input::xml::{self, MAX_NODES, Unread};
+use crate::input::{encoding, stored};
 use crate::language::MAX_SOURCE_LEN;
 use crate::policy::{Defaults, Policy};
 use crate::text::is_no_break_space;
 use sha2::{Digest, Sha256};
 use std::ops::Range;
+
+/// Splits a new or a stored source into its files.
+type Unpack = fn(&str, &[u8]) -> Result<Vec<File>, PackError>;
 
 impl Policy {
     /// Parses and checks a document, or several files that [`pack`](crate::input::files::pack) has packed. `name` is the
@@ -24,12 +27,21 @@ impl Policy {
 
     /// Parses the source of a policy that was signed as `image`, and gives it the meaning that it has there.
     pub fn parse_stored(name: &str, bytes: &[u8], image: &[u8]) -> Result<Self, Diagnostics> {
-        Self::parse_with(name, bytes, Defaults::of_image(image))
+        Self::read(name, bytes, Defaults::of_image(image), stored::unpack)
     }
 
     /// As [`Self::parse`], with the defaults of another policy.
     pub fn parse_with(name: &str, bytes: &[u8], defaults: Defaults) -> Result<Self, Diagnostics> {
-        let (mut policy, ..) = checked(name, bytes, defaults)?;
+        Self::read(name, bytes, defaults, files::unpack)
+    }
+
+    fn read(
+        name: &str,
+        bytes: &[u8],
+        defaults: Defaults,
+        unpack: Unpack,
+    ) -> Result<Self, Diagnostics> {
+        let (mut policy, ..) = checked(name, bytes, defaults, unpack)?;
         policy.source_sha256 = Sha256::digest(bytes).into();
         Ok(policy)
     }
@@ -41,11 +53,12 @@ pub(super) fn checked(
     bytes: &[u8],
 
     defaults: Defaults,
+    unpack: Unpack,
 ) -> Result<(Policy, Setting, Size), Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
         return Err(refuse(name, "", Problem::too_large(bytes.len()), 0..0));
     }
-    let Ok(files) = files::unpack(name, bytes) else {
+    let Ok(files) = unpack(name, bytes) else {
         return Err(refuse(name, "", Problem::bad_files(), 0..0));
     };
     let mut draft = draft(name, &files, defaults)?;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Incremental parsing: parses a changed document and reuses the rules whose text is unchanged.
 //!
-//! **Invariant.** The result is always that of [`Policy::parse`]. Otherwise a signer could show one text and have another
+//! **Invariant.** The result is always that of [`Policy::parse_stored`]. Otherwise a signer could show one text and have another
 //! enforced. So this module trusts no edit, parses no XML itself and reports no error. When in doubt, it parses the whole
 //! document.
 //!
@@ -23,6 +23,7 @@ use super::document::{Draft, Setting, checked, draft};
 use crate::check::{self, Size};
 use crate::diagnostics::{Collector, Diagnostics};
 use crate::input::files::{self, File};
+use crate::input::stored;
 use crate::input::xml::Tally;
 use crate::language::MAX_SOURCE_LEN;
 use crate::policy::{Body, Defaults, Policy};
@@ -46,7 +47,7 @@ pub struct IncrementalPolicy {
 }
 
 impl IncrementalPolicy {
-    /// Reads and checks a document, as [`Policy::parse_with`] does. Its later versions get the same defaults.
+    /// Reads and checks a signed source, as [`Policy::parse_stored`] does. Its later versions get the same defaults.
     pub fn parse(name: &str, bytes: &[u8], defaults: Defaults) -> Result<Self, Diagnostics> {
         let mut parsed = Self::whole(name, bytes, defaults)?;
         parsed.policy.source_sha256 = Sha256::digest(bytes).into();
@@ -58,7 +59,7 @@ impl IncrementalPolicy {
         &self.policy
     }
 
-    /// Parses the next document, `bytes`, and returns the same model or errors as [`Policy::parse`].
+    /// Parses the next document, `bytes`, and returns the same model or errors as [`Policy::parse_stored`].
     ///
     /// Each of `edits` gives the numbers of bytes that are kept, removed and inserted; all bytes after the last edit
     /// are kept. The edits are only hints, and wrong ones cost nothing but time. The caller must guarantee that
@@ -86,7 +87,7 @@ impl IncrementalPolicy {
     }
 
     fn whole(name: &str, bytes: &[u8], defaults: Defaults) -> Result<Self, Diagnostics> {
-        let (policy, setting, size) = checked(name, bytes, defaults)?;
+        let (policy, setting, size) = checked(name, bytes, defaults, stored::unpack)?;
         // Locating the packed files cannot fail, because the document has just been unpacked.
         let files = files::places(name, bytes).unwrap_or_default().into_iter();
         Ok(Self {

@@ -7,6 +7,7 @@ mod short_form;
 
 use crate::support::generate::{cases, document, jobs, rule};
 use crate::support::mutate;
+use dsi_engine::image::MAGIC_SAFE_DEFAULTS;
 use dsp_schema::input::files::{self, File};
 use dsp_schema::{IncrementalPolicy, NAMESPACE, Policy};
 use fastrand::Rng;
@@ -90,7 +91,7 @@ impl Chain {
         self.by(next.as_ref(), &edits(&self.bytes, next.as_ref()))
     }
 
-    /// Checks a change against `parse`. A refused change leaves the document as it was.
+    /// Checks a change against a full parse. A refused change leaves the document as it was.
     fn by(&mut self, next: &[u8], edits: &[[u32; 3]]) -> Read {
         let reading = self.reading.take();
         let reading = reading.unwrap_or_else(|| {
@@ -101,7 +102,10 @@ impl Chain {
             let [from, to] = [&self.bytes, next].map(String::from_utf8_lossy);
             format!("from\n{from:.9000}\nto\n{to:.9000}\nby {edits:?}")
         };
-        match (found, Policy::parse(NAME, next)) {
+        match (
+            found,
+            Policy::parse_stored(NAME, next, &MAGIC_SAFE_DEFAULTS),
+        ) {
             (Ok(found), Ok(expected)) => {
                 assert_eq!(found.policy(), &expected, "{}", shown());
                 let partial = found.was_partial();

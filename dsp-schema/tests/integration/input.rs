@@ -2,10 +2,12 @@
 //! Shows that a policy means the same however it was saved or typed, that ambiguous input gets an error which names the
 //! cause, and that diagnostics never print a document's control characters.
 
+use crate::support::documents::INPUT;
 use dsp_schema::input::encoding::{decode, encode};
 use dsp_schema::input::files::{File, includes, pack};
+use dsp_schema::input::stored;
 use dsp_schema::text::is_unprintable;
-use dsp_schema::{Policy, diagnostics};
+use dsp_schema::{Defaults, IncrementalPolicy, Policy, diagnostics};
 use sha2::{Digest, Sha256};
 
 const CLEAN: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>
@@ -27,6 +29,7 @@ fn meaning(bytes: &[u8]) -> Policy {
     let mut dsp = Policy::parse("policy.xml", bytes).unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(dsp.source_sha256, <[u8; 32]>::from(Sha256::digest(bytes)));
     dsp.source_sha256 = [0; 32];
+    dsp.root = 0..0;
     dsp.contexts
         .iter_mut()
         .for_each(|context| context.span = 0..0);
@@ -58,7 +61,6 @@ fn saved() -> Vec<Vec<u8>> {
             &marked(&format!("\n{}", declared("utf-16"))),
             u16::to_be_bytes,
         ),
-        utf_16(&declared("UTF-16"), u16::to_le_bytes),
         // These files were converted to another encoding, and their XML declaration was left as it was.
         utf_16(&marked(CLEAN), u16::to_le_bytes),
         declared("UTF-16").into(),
@@ -73,6 +75,32 @@ fn the_encoding_changes_nothing() {
     }
     let indented = Policy::parse("policy.xml", format!("\n\n{CLEAN}").as_bytes()).unwrap();
     assert_eq!(indented.rules[0].line, 5);
+}
+
+#[test]
+fn a_stored_policy_in_utf_16_needs_no_byte_order_mark() {
+    let clean = Policy::parse("policy.xml", CLEAN.as_bytes()).unwrap();
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let source = utf_16(&format!("\n{CLEAN}"), order);
+        let sha256 = Sha256::digest(&source).into();
+        let image = Policy {
+            source_sha256: sha256,
+            ..clean.clone()
+        }
+        .compile(&INPUT)
+        .unwrap();
+        let policy = Policy::parse_stored("policy.xml", &source, &image).unwrap();
+        assert_eq!(policy.compile(&INPUT).unwrap(), image);
+
+        let parser = IncrementalPolicy::parse("policy.xml", &source, Defaults::Safe).unwrap();
+        let parser = parser
+            .change("policy.xml", &source, &source, &[], sha256)
+            .unwrap();
+        assert_eq!(*parser.policy(), policy);
+
+        let marked = pack(&stored::unpack("policy.xml", &source).unwrap());
+        assert_eq!(meaning(&marked), meaning(CLEAN.as_bytes()));
+    }
 }
 
 #[test]
@@ -158,7 +186,7 @@ fn other_spellings_change_nothing() {
 #[test]
 fn ambiguous_input_gets_an_error_that_names_the_cause() {
     let with = |from: &str, to: &str| CLEAN.replacen(from, to, 1).into_bytes();
-    let mut cut = utf_16(CLEAN, u16::to_le_bytes);
+    let mut cut = utf_16(&format!("\u{feff}{CLEAN}"), u16::to_le_bytes);
     cut.pop();
     let at = CLEAN.find('\u{e9}').unwrap();
     let not_utf8 =
@@ -170,6 +198,18 @@ fn ambiguous_input_gets_an_error_that_names_the_cause() {
         (
             with("UTF-8", "ISO-2022-JP"),
             "ISO-2022-JP, which is not supported",
+        ),
+        (
+            utf_16(CLEAN, u16::to_le_bytes),
+            "UTF-16 without a byte order mark",
+        ),
+        (
+            utf_16(CLEAN, u16::to_be_bytes),
+            "UTF-16 without a byte order mark",
+        ),
+        (
+            with("UTF-8", "ISO-2022-KR"),
+            "ISO-2022-KR, which is not supported",
         ),
         (cut, "invalid UTF-16LE at byte"),
         (with("00:00:00Z", "00:00:00"), "has no time zone"),

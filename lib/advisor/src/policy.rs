@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! A compiled policy with the name and source that reports refer to.
 
+use dsp_schema::input::{files, stored};
 use dsp_schema::{
     Policy,
     analysis::{self, Compiled},
@@ -35,6 +36,8 @@ impl NamedPolicy {
         model: Policy,
         image: Vec<u8>,
     ) -> Result<Self, AnalysisError> {
+        // Proposals edit the source, and are read as new policies.
+        let source = stored::unpack(&name, &source).map_or(source, |parts| files::pack(&parts));
         Self::made(name, source, Compiled::of_signed(model, image))
     }
 

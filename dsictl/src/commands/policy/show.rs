@@ -10,7 +10,7 @@ use clap::Args;
 use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1;
 use dsi_storage::files;
-use dsp_schema::input::files::File;
+use dsp_schema::input::files::{File, PackError};
 use serde::Serialize;
 
 use super::history::Stored;
@@ -100,10 +100,10 @@ pub fn show(arguments: &PolicyShow, profile: &Path, output: &Output) -> Result<(
         return write_image(policy.bundle(), path, output);
     }
     let source = policy.into_bundle().source;
-    let parts =
-        dsp_schema::input::files::unpack(ALONE, &source).map_err(|error| Failure::Protocol {
-            detail: error.to_string(),
-        })?;
+    let malformed = |error: PackError| Failure::Protocol {
+        detail: error.to_string(),
+    };
+    let parts = dsp_schema::input::files::unpack(ALONE, &source).map_err(malformed)?;
     if let Some(directory) = &arguments.out {
         return write_files(&parts, directory, output);
     }
@@ -126,6 +126,7 @@ pub fn show(arguments: &PolicyShow, profile: &Path, output: &Output) -> Result<(
         }
         return output.raw(&parts[0].bytes);
     }
+    let parts = dsp_schema::input::stored::unpack(ALONE, &source).map_err(malformed)?;
     output.report(&Shown {
         policy: info.into(),
         signed_by,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Finds the runs of rules that two versions of a document have byte for byte.
 
-use crate::input::{encoding, files};
+use crate::input::{encoding, files, stored};
 use crate::policy::{Body, Rule};
 use std::ops::Range;
 
@@ -17,10 +17,10 @@ impl<'b> Packed<'b> {
     pub(super) fn of(name: &'b str, bytes: &'b [u8]) -> Option<Self> {
         let files = files::places(name, bytes).ok()?;
         // Spans are offsets in the text, and cuts are made in the bytes.
-        let mut places = files.iter().map(|(_, place)| place.clone());
-        places
-            .all(|place| encoding::is_utf8(&bytes[place]))
-            .then_some(())?;
+        let mut contents = files.iter().map(|(_, place)| &bytes[place.clone()]);
+        if !contents.all(|file| encoding::is_utf8(file) && stored::missing_mark(file).is_none()) {
+            return None;
+        }
         let bases = files.iter().scan(0, |next, (_, place)| {
             Some(std::mem::replace(next, *next + place.len() + 1))
         });
