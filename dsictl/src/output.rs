@@ -9,7 +9,8 @@ use std::{
     io::{self, BufWriter, IsTerminal, Write},
 };
 
-use dsi_advisor::{lockout::Warning, text::replace_unprintable};
+use dsi_advisor::lockout::Warning;
+use dsi_engine::text::escape_unprintable;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -295,7 +296,7 @@ pub fn table(out: &mut dyn Write, heads: &[&str], rows: &[Vec<String>]) -> io::R
         for (cell, width) in row.iter().zip(&widths) {
             // Pads by hand, because the padding of `format!` panics at widths above 65,535 characters.
             line += &" ".repeat(padding);
-            line += &replace_unprintable(cell);
+            line += &escape_unprintable(cell);
             padding = width - cell.chars().count() + 2;
         }
         writeln!(out, "{}", line.trim_end())?;

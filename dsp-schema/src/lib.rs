@@ -20,7 +20,7 @@ pub mod input;
 mod language;
 mod parse;
 pub mod policy;
-pub mod text;
+mod text;
 
 pub use compile::{CompileError, CompileInput};
 pub use diagnostics::{Diagnostics, Position, Source};

@@ -1,41 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Text helpers: the characters that separate values, those that are unsafe to print or to write into a document, and
-//! the format of times.
+//! Text helpers: the characters that separate values, attribute values, and the format of times.
 
-use std::borrow::Cow;
+use dsi_engine::text::is_unprintable;
 use std::time::{Duration, UNIX_EPOCH};
-
-/// Whether a character controls a terminal (control characters, line separators), invisibly changes the order or look
-/// of adjacent text (direction marks, zero-width characters), or is a noncharacter that XML cannot hold (U+FFFE and
-/// U+FFFF).
-pub fn is_unprintable(c: char) -> bool {
-    c.is_control()
-        || matches!(
-            c,
-            '\u{61c}'
-                | '\u{200b}'..='\u{200f}'
-                | '\u{2028}'..='\u{202e}'
-                | '\u{2060}'..='\u{206f}'
-                | '\u{feff}'
-                | '\u{fffe}'
-                | '\u{ffff}'
-        )
-}
-
-/// A text with each unprintable character escaped, as `\n` or `\u{202e}`.
-pub fn escape_unprintable(text: &str) -> Cow<'_, str> {
-    if !text.contains(is_unprintable) {
-        return Cow::Borrowed(text);
-    }
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        match is_unprintable(c) {
-            true => escaped.extend(c.escape_default()),
-            false => escaped.push(c),
-        }
-    }
-    Cow::Owned(escaped)
-}
 
 /// Whether a character is a no-break space, which is common in text copied from a web page or a word processor.
 pub(crate) fn is_no_break_space(c: char) -> bool {
@@ -79,23 +46,4 @@ pub(crate) fn attribute(text: &str) -> String {
         }
     }
     value
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn control_and_invisible_characters_are_unprintable_and_letters_are_not() {
-        for c in "\0\n\u{1b}\u{7f}\u{9b}\u{61c}\u{2028}\u{2029}\u{200b}\u{200f}\u{202a}\u{202e}\u{2060}\u{2066}\u{206f}\u{feff}\u{fffe}\u{ffff}"
-            .chars()
-        {
-            assert!(is_unprintable(c), "{c:?}");
-        }
-        for c in "a ~\u{a0}\u{e9}\u{200a}\u{2010}\u{2027}\u{202f}\u{2070}\u{4e2d}\u{fffd}\u{1f600}"
-            .chars()
-        {
-            assert!(!is_unprintable(c), "{c:?}");
-        }
-    }
 }

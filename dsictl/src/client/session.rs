@@ -257,7 +257,7 @@ impl Session {
         let client = AdminClient::new(channel);
         if let Err(error) = self.renew_now(client).await {
             let ends = time::moment_ms(life.ends.saturating_mul(1000));
-            let error = dsi_advisor::text::replace_unprintable(&error.to_string());
+            let error = dsi_engine::text::escape_unprintable(&error.to_string());
             eprintln!(
                 "dsictl: your certificate expires at {ends} and could not be renewed: {error}"
             );

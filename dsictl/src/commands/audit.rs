@@ -9,13 +9,10 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use dsi_advisor::{
-    event::denial::Denial,
-    text::{endpoint, replace_unprintable},
-    time::moment_ns,
-};
+use dsi_advisor::{event::denial::Denial, text::endpoint, time::moment_ns};
 use dsi_api::v1;
 use dsi_engine::ScId;
+use dsi_engine::text::escape_unprintable;
 use serde::Serialize;
 
 use crate::{
@@ -85,12 +82,12 @@ struct Party {
 impl Party {
     fn text(&self) -> String {
         let context = match &self.context {
-            Some(name) if self.scid == u32::MAX => replace_unprintable(name),
-            Some(name) => format!("{} ({})", self.scid, replace_unprintable(name)),
+            Some(name) if self.scid == u32::MAX => escape_unprintable(name),
+            Some(name) => format!("{} ({})", self.scid, escape_unprintable(name)),
             None => self.scid.to_string(),
         };
         match (&self.node, self.snid) {
-            (Some(node), _) => format!("{context}@{}", replace_unprintable(node)),
+            (Some(node), _) => format!("{context}@{}", escape_unprintable(node)),
             (None, 0) => context,
             (None, snid) => format!("{context}@node {snid}"),
         }
@@ -123,9 +120,9 @@ impl Report for Event {
             out,
             "{} {} {verdict}: {} {}, {}",
             self.time,
-            replace_unprintable(&it.node_name),
-            replace_unprintable(&it.class),
-            replace_unprintable(&it.permission),
+            escape_unprintable(&it.node_name),
+            escape_unprintable(&it.class),
+            escape_unprintable(&it.permission),
             self.source.text(),
         )?;
         if !it.is_file() || it.tscid != 0 {
@@ -141,17 +138,12 @@ impl Report for Event {
             )?;
         }
         if !it.path.is_empty() {
-            write!(
-                out,
-                ", {} {}",
-                it.path_kind(),
-                replace_unprintable(&it.path)
-            )?;
+            write!(out, ", {} {}", it.path_kind(), escape_unprintable(&it.path))?;
         }
         match &it.source_process {
             Some(process) => write!(out, ", {process}")?,
             None if it.pid == 0 || it.is_arrival() && it.target_process.is_some() => {}
-            None => write!(out, ", {}[{}]", replace_unprintable(&it.comm), it.pid)?,
+            None => write!(out, ", {}[{}]", escape_unprintable(&it.comm), it.pid)?,
         }
         if let Some(process) = &it.target_process {
             write!(out, ", to {process}")?;
@@ -159,8 +151,8 @@ impl Report for Event {
         write!(
             out,
             ", {}: {}, policy {}",
-            replace_unprintable(&it.reason),
-            replace_unprintable(&self.rule_text),
+            escape_unprintable(&it.reason),
+            escape_unprintable(&self.rule_text),
             it.policy_version
         )?;
         if let Some(phase) = it.odd_phase() {
@@ -170,7 +162,7 @@ impl Report for Event {
             0 => Ok(()),
             suppressed => write!(out, " ({suppressed} earlier events were not recorded)"),
         }?;
-        writeln!(out, ", {}", replace_unprintable(&it.id))
+        writeln!(out, ", {}", escape_unprintable(&it.id))
     }
 }
 
@@ -305,7 +297,7 @@ mod tests {
         assert_eq!(
             String::from_utf8(out).unwrap(),
             "2026-11-21T23:19:43.000Z munster DENIED: network send, 10 (phonemania)@colby -> 20@node 2, udp \
-             10.0.0.1:8800 -> 10.0.0.2:9001, Ring?[2JBE[123], no-permission: no rule (the policy's default), policy \
+             10.0.0.1:8800 -> 10.0.0.2:9001, Ring\\u{1b}[2JBE[123], no-permission: no rule (the policy's default), policy \
              3 in phase installation (4 earlier events were not recorded), 2-0badcafe-5\n"
         );
     }
@@ -328,7 +320,7 @@ mod tests {
         let mut out = Vec::new();
         event.text(&mut out).unwrap();
         let line = String::from_utf8(out).unwrap();
-        let ends = ":9001, a?b[5] (program /tmp/?[2J, uid 7), to a?b[6] (program /tmp/?[2J, unit \
+        let ends = ":9001, a\\nb[5] (program /tmp/\\u{1b}[2J, uid 7), to a\\nb[6] (program /tmp/\\u{1b}[2J, unit \
                     bell.service, user bell), no-permission";
         assert!(line.contains(ends), "{line}");
     }

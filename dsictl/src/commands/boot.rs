@@ -7,12 +7,12 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use dsi_advisor::text::replace_unprintable;
 use dsi_bundle::{
     boot::BootPolicy,
     signers::{Signers, add_signature},
 };
 use dsi_engine::signers::signatures;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::{Diagnostics, Policy, policy::Body};
 use serde::Serialize;
 use uuid::Uuid;
@@ -66,13 +66,13 @@ struct Written {
 
 impl Report for Written {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let directory = replace_unprintable(&self.directory);
+        let directory = escape_unprintable(&self.directory);
         writeln!(
             out,
             "{directory}: boot policy, {}, {} rules, signed by {}",
             self.mode,
             self.rules,
-            replace_unprintable(&self.signed.join(", "))
+            escape_unprintable(&self.signed.join(", "))
         )?;
         match self.signed.len() < self.needed {
             true => writeln!(

@@ -12,10 +12,11 @@ use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser},
 };
-use dsi_advisor::text::{PROTOCOLS, protocol_text, replace_unprintable};
+use dsi_advisor::text::{PROTOCOLS, protocol_text};
 use dsi_api::v1::{self, FlowVerdict};
 use dsi_engine::ScId;
 use dsi_engine::protocols::from_name;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::Names;
 use serde::Serialize;
 
@@ -201,7 +202,7 @@ impl Report for History {
         }
         self.legend.text(out)?;
         let mut gaps = (self.gaps.sentences().into_iter()).chain(self.legend.note.clone());
-        gaps.try_for_each(|gap| writeln!(out, "note: {}", replace_unprintable(&gap)))
+        gaps.try_for_each(|gap| writeln!(out, "note: {}", escape_unprintable(&gap)))
     }
 }
 
@@ -226,7 +227,7 @@ impl Report for Line {
                 "note: {skipped_records} records were skipped because this command reads too slowly"
             ),
         };
-        writeln!(out, "{}", replace_unprintable(&line))
+        writeln!(out, "{}", escape_unprintable(&line))
     }
 }
 

@@ -8,8 +8,8 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use dsi_advisor::text::replace_unprintable;
 use dsi_engine::ScId;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::Names;
 use rustix::fs::FileType;
 use serde::Serialize;
@@ -111,7 +111,7 @@ impl Report for Change {
         writeln!(
             out,
             "{}: Changing from {from} to ScID {}",
-            replace_unprintable(&self.file),
+            escape_unprintable(&self.file),
             self.to
         )
     }
@@ -133,7 +133,7 @@ fn set(arguments: &LabelSet, output: &Output) -> Result<(), Failure> {
         output.note(&format!(
             "{} is a script, so its label has no effect; select it in the policy with <workload path=\"...\"/> or \
              <workload unit=\"...\"/>",
-            replace_unprintable(&script.display().to_string())
+            escape_unprintable(&script.display().to_string())
         ));
     }
     if !programs.is_empty() {
@@ -187,7 +187,7 @@ struct Label {
 
 impl Report for Label {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{}: {}", replace_unprintable(&self.file), self.scid)
+        writeln!(out, "{}: {}", escape_unprintable(&self.file), self.scid)
     }
 }
 
@@ -295,7 +295,7 @@ impl Report for Listing {
             writeln!(
                 out,
                 "{mode} {user:>owner$} {team:<group$} {label:<width$} {}",
-                replace_unprintable(name)
+                escape_unprintable(name)
             )?;
         }
         Ok(())

@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use dsi_advisor::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 use dsi_storage::files::{self, FileError};
 use dsp_schema::policy::ProgramDigest;
 use serde::Serialize;
@@ -80,8 +80,8 @@ impl Report for Programs {
                 Some(path) => writeln!(
                     out,
                     "{}: {}",
-                    replace_unprintable(&it.file),
-                    replace_unprintable(path)
+                    escape_unprintable(&it.file),
+                    escape_unprintable(path)
                 )?,
                 // A zone may pin a program's digest only once, so duplicates are not printed.
                 None if pinned.insert(&it.sha256) => writeln!(out, "{}", it.element)?,
@@ -128,7 +128,7 @@ fn measure(path: &Path, output: &Output) -> Result<Program, FileError> {
     if is_script {
         output.note(&format!(
             "{} is a script: nodes check only its interpreter, so pin or sign that",
-            replace_unprintable(&file)
+            escape_unprintable(&file)
         ));
     }
     Ok(Program {

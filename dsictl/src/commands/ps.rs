@@ -7,9 +7,9 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1;
 use dsi_engine::ScId;
+use dsi_engine::text::escape_unprintable;
 use dsi_netlink::Netlink;
 use serde::Serialize;
 
@@ -97,7 +97,7 @@ pub fn ps(arguments: &Ps, profile: &Path, output: &Output) -> Result<(), Failure
         scid: process.scid,
         name: names.context(process.scid).map(str::to_owned),
         // A process chooses its own command line, which must not control the terminal.
-        command: replace_unprintable(&process.command),
+        command: escape_unprintable(&process.command),
         owner: Owner::of(process),
     };
     let listed = processes.iter().filter(|it| match arguments.containers {

@@ -201,7 +201,7 @@ impl Report for ClusterStatus {
         }
         for it in &self.concerns {
             let line = format!("{} {}; {}", it.subject, it.message, it.fix);
-            writeln!(out, "{}", dsi_advisor::text::replace_unprintable(&line))?;
+            writeln!(out, "{}", dsi_engine::text::escape_unprintable(&line))?;
         }
         if self.nodes.is_empty() {
             return Ok(());

@@ -3,11 +3,11 @@
 //! must not move the cursor, change colours or reorder a line.
 //!
 //! The filter cannot tell a user's line feed from `dsictl`'s own, so it passes line feeds and tabs. A report that prints
-//! a field which may contain them uses [`replace_unprintable`](dsi_advisor::text::replace_unprintable), or [`table`](crate::output::table).
+//! a field which may contain them uses [`escape_unprintable`](dsi_engine::text::escape_unprintable), or [`table`](crate::output::table).
 
 use std::io::{self, Write};
 
-use dsp_schema::text::is_unprintable;
+use dsi_engine::text::is_unprintable;
 
 /// Whether the filter replaces a character.
 pub fn is_filtered(c: char) -> bool {

@@ -75,7 +75,10 @@ fn ps_and_flows_name_containers_and_their_images() {
                     30 30 mail 0 mail.service - - -";
     assert_eq!(text, expected);
     let text = words(&run("ps --node colby --containers").ends(0).stdout);
-    assert!(text.contains("default 0 - stray?[2J redis:7"), "{text}");
+    assert!(
+        text.contains("default 0 - stray\\u{1b}[2J redis:7"),
+        "{text}"
+    );
     assert!(text.contains("front") && !text.contains("mail"), "{text}");
     let listed = &run("--json ps --node munster").ends(0).json()["processes"][0];
     assert_eq!(listed["container"]["pod"], "db-0");

@@ -180,7 +180,7 @@ fn a_relabelled_pod_is_reported_until_it_is_recreated() {
     runs_in("shop.web");
     shows(
         &drift("web", &[], 0).stdout,
-        &["pods: 1 checked, 0 to recreate; no node reports shop/new?[2J\n"],
+        &["pods: 1 checked, 0 to recreate; no node reports shop/new\\u{1b}[2J\n"],
     );
     shows(
         &drift("db", &[], 1).stdout,

@@ -194,6 +194,12 @@ fn the_name_of_a_file_stays_text() {
         DB.replace("5432", "sql"),
     );
     let run = dsictl(&["policy", "import", &input]).ends(0);
-    assert!(run.stderr.contains("--><x>?[2J?.yaml:13: "), "{run:?}");
-    assert!(run.stdout.contains("- -><x>?[2J?.yaml:13: "), "{run:?}");
+    assert!(
+        run.stderr.contains("--><x>\\u{1b}[2J\\n.yaml:13: "),
+        "{run:?}"
+    );
+    assert!(
+        run.stdout.contains("- -><x>\\u{1b}[2J\\n.yaml:13: "),
+        "{run:?}"
+    );
 }

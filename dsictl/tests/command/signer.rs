@@ -385,7 +385,7 @@ fn the_review_shows_ranges_as_ranges_and_comments_as_text() {
         &run,
         "+ t (ScIDs 1000-1099) may now connect to t (ScIDs 1000-1099) port 80",
     );
-    says(&run, "a?+ FORGED??31m?b");
+    says(&run, r"a\n+ FORGED\r\u{9b}31m\u{202e}b");
     for run in [run, bert.dsictl(&[&["--json"], &show[..]].concat()).ends(0)] {
         assert!(
             !run.stdout.contains(['\r', '\u{9b}', '\u{202e}']),

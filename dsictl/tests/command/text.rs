@@ -49,7 +49,10 @@ fn labels_and_comments_are_shown_without_control_characters() {
     // Filtering loses nothing: text output keeps the printable characters, JSON has the original string, and the XML
     // keeps its bytes.
     let shown = world.dsictl(&["policy", "show"]).stdout;
-    assert!(shown.contains("one?FORGED??31m??two"), "{shown}");
+    assert!(
+        shown.contains(r"one\nFORGED\r\u{9b}31m\u{202e}\u{2028}two"),
+        "{shown}"
+    );
     let json = world.dsictl(&["--json", "policy", "show"]).json();
     assert_eq!(json["version_label"], HOSTILE);
     assert_eq!(json["comment"], "a\u{202e}b");

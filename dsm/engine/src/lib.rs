@@ -11,6 +11,7 @@ pub mod container;
 mod engine;
 mod heap;
 pub mod table;
+pub mod text;
 
 pub use engine::*;
 pub use heap::Heap;

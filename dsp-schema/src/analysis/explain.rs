@@ -10,7 +10,7 @@ use super::question::Question;
 use super::set::Set;
 use crate::input::files;
 use crate::policy::{Body, Class, Permission};
-use crate::text::is_unprintable;
+use dsi_engine::text::escape_unprintable;
 use dsi_engine::{NetworkPermission, Reason, ScId};
 
 impl Compiled {
@@ -33,7 +33,7 @@ impl Compiled {
         let comment = comment.map_or_else(String::new, |text| format!(": {text}"));
         let text = format!("{}{id} ({file}:{}){comment}", rule.body.kind(), rule.line);
         // The policy's author wrote the comment, which could forge a line or control the terminal.
-        text.replace(is_unprintable, "?")
+        escape_unprintable(&text)
     }
 
     /// Whether the answer depends on the process's unit, cgroup or user.

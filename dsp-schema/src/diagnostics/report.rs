@@ -2,7 +2,7 @@
 //! A diagnostic with its location, and the bounded, sorted list of a document's diagnostics.
 
 use super::source::Source;
-use crate::text::escape_unprintable;
+use dsi_engine::text::escape_unprintable;
 use std::fmt;
 use std::ops::Range;
 
@@ -45,8 +45,8 @@ impl Problem {
     pub(crate) fn new(code: &'static str, message: impl AsRef<str>, help: impl AsRef<str>) -> Self {
         Self {
             code,
-            message: escape_unprintable(message.as_ref()).into_owned(),
-            help: escape_unprintable(help.as_ref()).into_owned(),
+            message: escape_unprintable(message.as_ref()),
+            help: escape_unprintable(help.as_ref()),
         }
     }
 

@@ -3,8 +3,8 @@
 
 use super::report::{Diagnostics, Report};
 use super::source::{Position, Source};
-use crate::text::{escape_unprintable, is_unprintable};
 use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};
+use dsi_engine::text::{escape_unprintable, is_unprintable};
 use std::ops::Range;
 
 /// Renders all diagnostics, with colours if `color` is set.

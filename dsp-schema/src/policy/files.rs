@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The paths of `<files>`.
 
-use crate::text::{is_separator, is_unprintable};
+use crate::text::is_separator;
 use dsi_engine::files::{MAX_LEVELS, MAX_PATH, components, is_within};
 use dsi_engine::image::FileRole;
+use dsi_engine::text::is_unprintable;
 use std::fmt;
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The unit, cgroup, user and program by which a transition or workload matches processes.
 
-use crate::text::is_unprintable;
 use dsi_engine::instance::{ANY_USER, MAX_NAME};
+use dsi_engine::text::is_unprintable;
 
 /// The unit or cgroup, and the user, that a process must have to match.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

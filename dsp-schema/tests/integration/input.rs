@@ -3,10 +3,10 @@
 //! cause, and that diagnostics never print a document's control characters.
 
 use crate::support::documents::INPUT;
+use dsi_engine::text::is_unprintable;
 use dsp_schema::input::encoding::{decode, encode};
 use dsp_schema::input::files::{File, includes, pack};
 use dsp_schema::input::stored;
-use dsp_schema::text::is_unprintable;
 use dsp_schema::{Defaults, IncrementalPolicy, Policy, diagnostics};
 use sha2::{Digest, Sha256};
 

@@ -13,7 +13,7 @@ mod report;
 
 use std::collections::BTreeMap;
 
-use dsi_engine::{Phase, Reason};
+use dsi_engine::{Phase, Reason, text::escape_unprintable};
 use dsp_schema::{
     Names,
     analysis::{
@@ -29,7 +29,7 @@ use crate::{
         reasons::meaning,
     },
     policy::NamedPolicy,
-    text::{endpoint, replace_unprintable},
+    text::endpoint,
     time::moment_ns,
 };
 
@@ -414,11 +414,11 @@ fn ask(refusal: &Denial, end: &End, port: u32) -> Option<String> {
         "tcp" => 't',
         "udp" => 'u',
         "sctp" if port != 0 => 'S',
-        _ => return Some(format!("`dsictl ps` on {}", replace_unprintable(node))),
+        _ => return Some(format!("`dsictl ps` on {}", escape_unprintable(node))),
     };
     Some(format!(
         "`ss -an{flag}p 'sport = :{port}'` on {} while it runs",
-        replace_unprintable(node)
+        escape_unprintable(node)
     ))
 }
 

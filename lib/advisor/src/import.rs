@@ -75,7 +75,7 @@ impl fmt::Display for Location {
         write!(
             f,
             "{}:{}",
-            crate::text::replace_unprintable(&self.file),
+            dsi_engine::text::escape_unprintable(&self.file),
             self.line
         )
     }

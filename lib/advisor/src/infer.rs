@@ -42,13 +42,12 @@ use std::{
     path::Path,
 };
 
-use dsi_engine::{ScId, files::FileMode};
+use dsi_engine::{ScId, files::FileMode, text::escape_unprintable};
 use dsp_schema::analysis::Compiled;
 
 use self::{
     existing::Existing, packages::Packages, recipe_rules::Extras, root::Root, units::Service,
 };
-use crate::text::replace_unprintable;
 
 pub use self::{
     containers::Describe,
@@ -183,5 +182,5 @@ fn notes(proposal: &Proposal, services: &[&Service], are_chosen: bool) -> Vec<St
             unknown.join(" ")
         ));
     }
-    notes.iter().map(|it| replace_unprintable(it)).collect()
+    notes.iter().map(|it| escape_unprintable(it)).collect()
 }

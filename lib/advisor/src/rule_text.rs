@@ -7,13 +7,14 @@ use std::{
 };
 
 use dsi_engine::Condition;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::{
     input::{encoding, files},
     policy::{Body, Class, Rule},
 };
 use roxmltree::{Document, Node};
 
-use crate::{policy::NamedPolicy, text::replace_unprintable};
+use crate::policy::NamedPolicy;
 
 /// Why a rule cannot be replaced.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -78,7 +79,7 @@ pub fn texts(policy: &NamedPolicy) -> BTreeMap<u32, String> {
         let (text, places) = places(policy, part, &file.bytes);
         for (id, place) in places {
             let words: Vec<&str> = text[place].split_whitespace().collect();
-            texts.insert(id, replace_unprintable(&words.join(" ")));
+            texts.insert(id, escape_unprintable(&words.join(" ")));
         }
     }
     texts
@@ -112,17 +113,17 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
         let is_named = |rule: &Rule| rule.xml_id() == Some(name) || name.parse() == Ok(rule.line());
         let mut file_rules = policy.policy.model().paths().map(|(rule, ..)| rule);
         if file_rules.any(|rule| rule.part() == 0 && is_named(rule)) {
-            return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
+            return Err(ReplaceError::NotOnlyFlows(escape_unprintable(name)));
         }
         let mut named = places.iter().filter_map(|(id, place)| {
             let rule = policy.policy.model().rule(*id)?;
             is_named(rule).then_some((rule, place))
         });
         let (Some((rule, place)), None) = (named.next(), named.next()) else {
-            return Err(ReplaceError::Unknown(replace_unprintable(name)));
+            return Err(ReplaceError::Unknown(escape_unprintable(name)));
         };
         if !only_grants_flows(rule) {
-            return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
+            return Err(ReplaceError::NotOnlyFlows(escape_unprintable(name)));
         }
         if rule.is_limited()
             || !rule.condition().covers(&Condition {
@@ -130,7 +131,7 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
                 ..Condition::NONE
             })
         {
-            return Err(ReplaceError::Conditional(replace_unprintable(name)));
+            return Err(ReplaceError::Conditional(escape_unprintable(name)));
         }
         removed.insert(place.start, place.end);
     }

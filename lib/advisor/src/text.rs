@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Formats untrusted text, addresses and protocols for display.
+//! Formats addresses, protocols and XML comments for display.
 
 use dsi_engine::protocols::name_of;
-use dsp_schema::text::is_unprintable;
+use dsi_engine::text::escape_unprintable;
 
 /// The common IP protocols. [`dsi_engine::protocols::NAMED`] has more names.
 pub const PROTOCOLS: [(&str, u32); 5] = [
@@ -21,27 +21,19 @@ pub fn protocol_name(protocol: u32) -> String {
 
 /// The `protocol` of an event or a flow, as text for people. JSON keeps the numbers that scripts match on.
 pub fn protocol_text(protocol: &str) -> String {
-    replace_unprintable(protocol.parse().ok().and_then(name_of).unwrap_or(protocol))
+    escape_unprintable(protocol.parse().ok().and_then(name_of).unwrap_or(protocol))
 }
 
 /// An address with its port, if it has one.
 pub fn endpoint(address: &str, port: u32) -> String {
     match (address, port) {
         ("", _) => "-".to_owned(),
-        (address, 0) => replace_unprintable(address),
+        (address, 0) => escape_unprintable(address),
         (address, port) if address.contains(':') => {
-            format!("[{}]:{port}", replace_unprintable(address))
+            format!("[{}]:{port}", escape_unprintable(address))
         }
-        (address, port) => format!("{}:{port}", replace_unprintable(address)),
+        (address, port) => format!("{}:{port}", escape_unprintable(address)),
     }
-}
-
-/// Replaces unprintable characters with `?`. Names come from processes and documents, and must not control the
-/// terminal or hide text in it.
-pub fn replace_unprintable(text: &str) -> String {
-    text.chars()
-        .map(|c| if is_unprintable(c) { '?' } else { c })
-        .collect()
 }
 
 /// A line with an XML comment, which cannot hold two hyphens in a row. It is ASCII, so that any encoding can hold it.
@@ -75,9 +67,5 @@ mod tests {
         assert_eq!(endpoint("2001:db8::1", 7), "[2001:db8::1]:7");
         assert_eq!(endpoint("10.0.0.1", 0), "10.0.0.1");
         assert_eq!(endpoint("", 9), "-");
-        assert_eq!(
-            replace_unprintable("a\u{1b}\u{202e}\u{200b}\u{e9}"),
-            "a???\u{e9}"
-        );
     }
 }

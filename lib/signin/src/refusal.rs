@@ -1,5 +1,7 @@
 //! Why evidence is refused, or cannot be obtained.
 
+use dsi_engine::text::escape_unprintable;
+
 /// A failed check. Its message never contains a token.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -47,10 +49,7 @@ pub(crate) use require;
 /// Another party's text, shortened and escaped for a message.
 pub(crate) fn quoted(text: &str) -> String {
     const LONGEST: usize = 200;
-    let escaped = text.chars().take(LONGEST).map(|it| match it {
-        '"' | '\'' => it.to_string(),
-        _ => it.escape_debug().to_string(),
-    });
+    let short: String = text.chars().take(LONGEST).collect();
     let more = text.chars().nth(LONGEST).map_or("", |_| "…");
-    format!("`{}{more}`", String::from_iter(escaped))
+    format!("`{}{more}`", escape_unprintable(&short))
 }

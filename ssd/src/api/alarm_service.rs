@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use dsi_api::v1::{self, Alarm, Severity, alarms_server};
-use dsp_schema::text::is_unprintable;
+use dsi_engine::text::is_unprintable;
 use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;

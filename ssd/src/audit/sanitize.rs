@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use dsi_api::audit::{ADDRESS, CERTIFICATE};
 use dsi_api::v1::{AuditBatch, AuditEvent, ProcessContext};
 use dsi_engine::ScId;
-use dsp_schema::text::is_unprintable;
+use dsi_engine::text::is_unprintable;
 
 use crate::state::SnId;
 

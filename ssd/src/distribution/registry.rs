@@ -530,7 +530,7 @@ fn sanitize_text(text: &str) -> String {
     text.chars()
         .take(MAX_TEXT)
         .map(|c| {
-            if dsp_schema::text::is_unprintable(c) && c != '\n' {
+            if dsi_engine::text::is_unprintable(c) && c != '\n' {
                 '\u{fffd}'
             } else {
                 c

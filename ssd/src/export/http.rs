@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use dsp_schema::text::escape_unprintable;
+use dsi_engine::text::escape_unprintable;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, DATE, HOST, RETRY_AFTER, USER_AGENT};
@@ -81,7 +81,7 @@ impl HttpClient {
     pub(super) fn quote(&self, message: &[u8]) -> String {
         let text = headers::redact(message, &self.headers);
         let start: String = text.chars().take(MAX_QUOTED).collect();
-        escape_unprintable(start.trim()).into_owned()
+        escape_unprintable(start.trim())
     }
 }
 

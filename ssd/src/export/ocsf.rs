@@ -5,8 +5,7 @@ use std::net::IpAddr;
 
 use dsi_api::v1::history_record::Body;
 use dsi_api::v1::{Alarm, AuditEvent, Container, Flow, FlowVerdict, ProcessContext};
-use dsi_engine::{AuditClass, ScId};
-use dsp_schema::text::escape_unprintable;
+use dsi_engine::{AuditClass, ScId, text::escape_unprintable};
 use serde_json::{Value, json};
 
 use super::names::BatchNames;

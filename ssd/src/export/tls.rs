@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use dsp_schema::text::escape_unprintable;
+use dsi_engine::text::escape_unprintable;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -125,7 +125,7 @@ pub(super) fn explain(error: &io::Error) -> Option<String> {
 
 fn explain_certificate(error: &CertificateError) -> String {
     // The error can quote names from the certificate.
-    let detail = escape_unprintable(&error.to_string()).into_owned();
+    let detail = escape_unprintable(&error.to_string());
     let problem = match error {
         _ if is_untrusted(error) => {
             "is not trusted; set `ca` to a PEM file with its CA, or with the certificate itself if it is self-signed"

@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use dsi_advisor::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 use dsi_storage::files;
 use serde::{Deserialize, Serialize};
 
@@ -156,7 +156,7 @@ impl Report for Results {
             let line = format!(
                 "{role}: {processor}, {cpus} CPUs, {architecture}, Linux {kernel}, {module}"
             );
-            writeln!(out, "{}", replace_unprintable(&line))?;
+            writeln!(out, "{}", escape_unprintable(&line))?;
         }
         if let Some(tunnel) = self.tunnel {
             let transport = if tunnel { "wireguard" } else { "direct" };

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use dsi_advisor::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 use serde::Serialize;
 
 use crate::{commands::status::Concern, output::Report};
@@ -140,7 +140,7 @@ impl Report for Findings {
                     Severity::Warning => "warning",
                 };
                 let [subject, message, fix] =
-                    [&it.subject, &it.message, &it.fix].map(|text| replace_unprintable(text));
+                    [&it.subject, &it.message, &it.fix].map(|text| escape_unprintable(text));
                 writeln!(
                     out,
                     "{severity}[{}]: {subject}: {message}\n  fix: {fix}",
@@ -157,7 +157,7 @@ impl Report for Findings {
             }
         }
         for Skipped { scope, reason } in &self.skipped {
-            writeln!(out, "not checked: {scope}: {}", replace_unprintable(reason))?;
+            writeln!(out, "not checked: {scope}: {}", escape_unprintable(reason))?;
         }
         let checked = if self.checked.is_empty() {
             "nothing".to_owned()

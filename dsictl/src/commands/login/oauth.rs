@@ -3,8 +3,8 @@
 
 use std::fmt::Display;
 
-use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1::Provider;
+use dsi_engine::text::escape_unprintable;
 use dsi_signin::{Refusal, challenge, discovery::Endpoints, provider, web::Web};
 use oauth2::{
     AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
@@ -159,8 +159,8 @@ impl<'a> Client<'a> {
         let begun: StandardDeviceAuthorizationResponse = begun.map_err(refused)?;
         eprintln!(
             "Open {} on any machine, and enter the code {}",
-            replace_unprintable(begun.verification_uri()),
-            replace_unprintable(begun.user_code().secret())
+            escape_unprintable(begun.verification_uri()),
+            escape_unprintable(begun.user_code().secret())
         );
         let patience = begun.expires_in().min(challenge::LIFETIME);
         let polled = oauth

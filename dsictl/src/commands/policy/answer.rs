@@ -10,8 +10,8 @@ use dsi_advisor::file_scan::{FileScan, path_of};
 use dsi_advisor::{
     event::query::danger,
     policy::{NamedPolicy, RuleReport},
-    text::replace_unprintable,
 };
+use dsi_engine::text::escape_unprintable;
 use dsi_engine::{Reason, files::is_system, protocols::name_of};
 use dsp_schema::analysis::{
     Answer, Case, Describer, FileAnalysis, FileCase, FileCause, FileQuestion, Finding,
@@ -380,7 +380,7 @@ impl AnswerReport {
                 Some(ends) => writeln!(
                     out,
                     "{indent}{}: {}",
-                    replace_unprintable(ends),
+                    escape_unprintable(ends),
                     shown_findings.join("; ")
                 )?,
             }

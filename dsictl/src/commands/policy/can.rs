@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::analysis::Verdict;
 use serde::Serialize;
 
@@ -77,7 +77,7 @@ impl Report for Can {
             out,
             "{}: {}",
             self.verdict,
-            replace_unprintable(&self.question)
+            escape_unprintable(&self.question)
         )?;
         for answer in &self.answers {
             if self.answers.len() > 1 {

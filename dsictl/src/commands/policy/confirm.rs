@@ -8,9 +8,10 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{text::replace_unprintable, time::moment_ms};
+use dsi_advisor::time::moment_ms;
 use dsi_api::v1;
 use dsi_engine::ScId;
+use dsi_engine::text::escape_unprintable;
 use serde::Serialize;
 
 use super::{
@@ -67,7 +68,7 @@ impl Report for Plan {
             out,
             "confirming version {}, {}",
             self.version,
-            replace_unprintable(&applied_in_words(
+            escape_unprintable(&applied_in_words(
                 &self.applied,
                 &self.applied_by,
                 &self.comment

@@ -14,8 +14,8 @@ use dsi_advisor::{
         drift::{Cluster, PodCheck, RunningContainer},
     },
     policy::NamedPolicy,
-    text::replace_unprintable,
 };
+use dsi_engine::text::escape_unprintable;
 use dsi_engine::{ScId, SnId};
 use serde::Serialize;
 
@@ -64,7 +64,7 @@ impl Report for Drift<'_> {
             writeln!(
                 out,
                 "cannot list the containers of {}",
-                replace_unprintable(node)
+                escape_unprintable(node)
             )?;
         }
         Ok(())

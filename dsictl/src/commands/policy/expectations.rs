@@ -7,7 +7,8 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable};
+use dsi_advisor::policy::NamedPolicy;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::{MAX_SOURCE_LEN, analysis::Verdict};
 use serde::Serialize;
 
@@ -59,7 +60,7 @@ impl Report for Tested {
                 "FAILED {}:{}: {}",
                 outcome.file,
                 outcome.line,
-                replace_unprintable(&outcome.expectation)
+                escape_unprintable(&outcome.expectation)
             )?;
             if outcome.answer.verdict == Verdict::Depends.name() {
                 writeln!(out, "  it depends:")?;

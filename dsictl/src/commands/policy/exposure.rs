@@ -12,7 +12,8 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{file_scan::path_of, policy::NamedPolicy, text::replace_unprintable, time};
+use dsi_advisor::{file_scan::path_of, policy::NamedPolicy, time};
+use dsi_engine::text::escape_unprintable;
 use dsi_engine::{Moment, Phase, ScId};
 use dsp_schema::analysis::Topic;
 use serde::Serialize;
@@ -124,7 +125,7 @@ impl Report for Exposure {
         for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
             writeln!(out, "\n{title}:")?;
             for line in lines {
-                writeln!(out, "  {}", replace_unprintable(line))?;
+                writeln!(out, "  {}", escape_unprintable(line))?;
             }
         }
         Ok(())
@@ -197,7 +198,7 @@ pub fn exposure(
         if shown.is_none_or(|it| it.elapsed() >= PROGRESS) {
             output.note(&format!(
                 "examining {}, after {count} files",
-                replace_unprintable(&path.to_string_lossy())
+                escape_unprintable(&path.to_string_lossy())
             ));
             shown = Some(Instant::now());
         }

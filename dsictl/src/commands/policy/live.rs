@@ -14,9 +14,9 @@ use dsi_advisor::{
     },
     lockout::Warning,
     policy::NamedPolicy,
-    text::replace_unprintable,
 };
 use dsi_api::v1::{self, AuditLevel, FlowVerdict};
+use dsi_engine::text::escape_unprintable;
 use tonic::Status;
 
 use crate::{
@@ -176,7 +176,7 @@ fn add_remainders(detailed: &mut Vec<v1::Flow>, summed: Vec<v1::Flow>) {
 
 /// The report on live flows when the flow history could not be read.
 pub fn unchecked(after: &NamedPolicy, since_ms: i64, failure: &Failure) -> CutOffReport {
-    let why = replace_unprintable(&failure.to_string());
+    let why = escape_unprintable(&failure.to_string());
     CutOffReport::empty(after, Gaps::unavailable(since_ms, why))
 }
 

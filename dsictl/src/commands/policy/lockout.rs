@@ -10,11 +10,10 @@ use dsi_advisor::{
         ssh::{Connection, SshSession},
     },
     policy::NamedPolicy,
-    text::replace_unprintable,
     time::now,
 };
 use dsi_api::v1;
-use dsi_engine::{ScId, SnId};
+use dsi_engine::{ScId, SnId, text::escape_unprintable};
 use dsp_schema::analysis::{Compiled, cut_off};
 
 use crate::{
@@ -166,7 +165,7 @@ fn refuse_effect(
     let recovers = has_to_be_confirmed && effect.code == "strands-applier";
     let failure = Failure::LocksOutApplier {
         policy: asked.name.clone(),
-        what: replace_unprintable(&effect.what),
+        what: escape_unprintable(&effect.what),
     };
     if effect.locks_out {
         return refuse(effect.code, failure, force || recovers, output);

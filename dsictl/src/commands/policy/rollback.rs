@@ -8,8 +8,9 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable, time::moment_ms};
+use dsi_advisor::{policy::NamedPolicy, time::moment_ms};
 use dsi_api::v1;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::compile::with_version;
 use serde::Serialize;
 
@@ -87,7 +88,7 @@ impl Report for Plan {
             out,
             "rolling back to version {}, {}",
             self.to,
-            replace_unprintable(&applied_in_words(
+            escape_unprintable(&applied_in_words(
                 &self.applied,
                 &self.applied_by,
                 &self.comment

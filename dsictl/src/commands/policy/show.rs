@@ -7,8 +7,8 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1;
+use dsi_engine::text::escape_unprintable;
 use dsi_storage::files;
 use dsp_schema::input::files::{File, PackError};
 use serde::Serialize;
@@ -63,7 +63,7 @@ impl Report for Shown {
         writeln!(
             out,
             "label      {}",
-            replace_unprintable(&policy.version_label)
+            escape_unprintable(&policy.version_label)
         )?;
         writeln!(out, "mode       {}", policy.mode)?;
         writeln!(out, "rules      {}", policy.rules)?;
@@ -72,14 +72,14 @@ impl Report for Shown {
         writeln!(
             out,
             "signed by  {} (verified)",
-            replace_unprintable(&self.signed_by)
+            escape_unprintable(&self.signed_by)
         )?;
         writeln!(
             out,
             "applied    {} by {}",
             policy.applied, policy.applied_by
         )?;
-        writeln!(out, "comment    {}", replace_unprintable(&policy.comment))?;
+        writeln!(out, "comment    {}", escape_unprintable(&policy.comment))?;
         match policy.state_text().as_str() {
             "" => Ok(()),
             state => writeln!(out, "state      {state}"),

@@ -9,9 +9,10 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable};
+use dsi_advisor::policy::NamedPolicy;
 use dsi_api::v1;
 use dsi_bundle::{boot::BootPolicy, policy::MAX_MESSAGE_WITH_ROLLBACK, signers::add_signature};
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::compile::with_version;
 use prost::Message as _;
 use serde::Serialize;
@@ -73,12 +74,12 @@ impl Report for Plan {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         write!(out, "signing policy {}", self.version)?;
         if !self.comment.is_empty() {
-            write!(out, " ({})", replace_unprintable(&self.comment))?;
+            write!(out, " ({})", escape_unprintable(&self.comment))?;
         }
         writeln!(
             out,
             ", already signed by {}",
-            replace_unprintable(&self.signed.join(", "))
+            escape_unprintable(&self.signed.join(", "))
         )?;
         if self.force {
             writeln!(

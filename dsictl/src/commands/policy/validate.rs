@@ -7,7 +7,8 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{text::replace_unprintable, time};
+use dsi_advisor::time;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::{Diagnostics, Policy};
 use serde::Serialize;
 use uuid::Uuid;
@@ -47,7 +48,7 @@ impl Report for Valid {
         writeln!(
             out,
             "{}: valid, {}, {} rules, unmatched access is {}",
-            replace_unprintable(&self.file),
+            escape_unprintable(&self.file),
             self.mode,
             self.rules,
             if self.default == "allow" {

@@ -3,8 +3,8 @@
 
 use std::io::{self, Write};
 
-use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1::{self, UnconfinedCause};
+use dsi_engine::text::escape_unprintable;
 use serde::Serialize;
 
 use crate::{
@@ -136,7 +136,7 @@ impl Unconfined {
     pub fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let node = &self.node;
         if !self.error.is_empty() {
-            let error = replace_unprintable(&self.error);
+            let error = escape_unprintable(&self.error);
             writeln!(
                 out,
                 "{node}: cannot check for unconfined processes: {error}"
@@ -146,7 +146,7 @@ impl Unconfined {
         for unit in &self.units {
             unlisted = unlisted.saturating_sub(unit.processes);
             let line = format!("{node}: UNCONFINED: {}; {}", unit.describe(), unit.fix);
-            writeln!(out, "{}", replace_unprintable(&line))?;
+            writeln!(out, "{}", escape_unprintable(&line))?;
         }
         match unlisted {
             0 => Ok(()),
@@ -162,7 +162,7 @@ pub fn unit_on_node(unit: &v1::UnconfinedUnit, node: &v1::Node) -> String {
         None if unit.unit.is_empty() => format!("{}[{}]", unit.comm, unit.pid),
         None => unit.unit.clone(),
     };
-    replace_unprintable(&format!("{who} on {}", node.name))
+    escape_unprintable(&format!("{who} on {}", node.name))
 }
 
 fn why(cause: UnconfinedCause) -> &'static str {

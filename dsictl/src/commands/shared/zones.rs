@@ -6,9 +6,9 @@ use std::{
     io::{self, Write},
 };
 
-use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1::{self, ZoneUnitKind};
 use dsi_engine::instance::ANY_USER;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::{Names, policy::Body};
 use serde::Serialize;
 use tonic::Code;
@@ -318,6 +318,6 @@ impl ZoneFinding {
         };
         let kind = self.code.to_uppercase();
         let line = format!("{subject}: {kind}: {}; {}", self.message, self.fix);
-        writeln!(out, "{}", replace_unprintable(&line))
+        writeln!(out, "{}", escape_unprintable(&line))
     }
 }

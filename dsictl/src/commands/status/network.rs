@@ -6,8 +6,8 @@ use std::{
     io::{self, Write},
 };
 
-use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1;
+use dsi_engine::text::escape_unprintable;
 use serde::Serialize;
 
 use crate::commands::shared::network::{Address, transport_of};
@@ -76,7 +76,7 @@ impl NodeNetwork {
             writeln!(
                 out,
                 "{node}: TUNNEL ERROR: {}",
-                replace_unprintable(&self.tunnel_error)
+                escape_unprintable(&self.tunnel_error)
             )?;
         }
         for path in &self.paths {
@@ -86,7 +86,7 @@ impl NodeNetwork {
                 "direct" => "is direct",
                 _ => "is not verified",
             };
-            let (to, reason) = (&path.to, replace_unprintable(&path.reason));
+            let (to, reason) = (&path.to, escape_unprintable(&path.reason));
             writeln!(out, "{node}: the path to {to} {state}: {reason}")?;
         }
         let (failed, tunnelled) = (self.failed as usize, self.tunnelled as usize);

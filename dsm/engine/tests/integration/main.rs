@@ -16,5 +16,6 @@ mod seal;
 mod services;
 mod signers;
 mod tag;
+mod text;
 mod userdb;
 mod version6;

@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! A denial, parsed from the server's message, a line of JSON (`audit tail --json` or the server's audit file), or a line
-//! of the kernel log. Processes choose its strings, so display them only through [`replace_unprintable`].
+//! of the kernel log. Processes choose its strings, so display them only through [`escape_unprintable`].
 
 use dsi_api::v1;
-use dsi_engine::{AuditClass, Phase, Reason, ScId, SnId};
+use dsi_engine::{AuditClass, Phase, Reason, ScId, SnId, text::escape_unprintable};
 use dsp_schema::analysis::Within;
 use serde::{Deserialize, Serialize};
 
 use super::process::Process;
-use crate::text::replace_unprintable;
 
 /// A denial, or what permissive mode would have denied. The numeric fields keep the values of the kernel's event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +112,7 @@ impl Denial {
     /// The node's phase as text; `None` for the default phase, execution, or an unknown one.
     pub fn odd_phase(&self) -> Option<String> {
         let usual = ["", Phase::Execution.name()].contains(&self.phase.as_str());
-        (!usual).then(|| format!("in phase {}", replace_unprintable(&self.phase)))
+        (!usual).then(|| format!("in phase {}", escape_unprintable(&self.phase)))
     }
 
     /// The zone and node of the subject or sender.

@@ -4,9 +4,8 @@
 use std::fmt;
 
 use dsi_api::v1;
+use dsi_engine::text::escape_unprintable;
 use serde::{Deserialize, Serialize};
-
-use crate::text::replace_unprintable;
 
 /// A process as its node reported it. `Display` escapes the strings, which the process may have chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +58,7 @@ impl Process {
         let known = parts.iter().filter(|it| !it.1.is_empty());
         let mut parts = Vec::from_iter(self.container.as_ref().map(ToString::to_string));
         parts.extend(known.map(|(what, it)| format!("{what} {it}")));
-        replace_unprintable(&parts.join(", "))
+        escape_unprintable(&parts.join(", "))
     }
 }
 
@@ -73,7 +72,7 @@ pub fn shown_unit(unit: &str, is_container: bool) -> &str {
 
 impl fmt::Display for Process {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let comm = replace_unprintable(&self.comm);
+        let comm = escape_unprintable(&self.comm);
         write!(f, "{comm}[{}] ({})", self.pid, self.details())
     }
 }

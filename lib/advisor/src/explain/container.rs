@@ -182,7 +182,10 @@ mod tests {
         for (found, expected) in [
             (container("db", "pg"), "add <workload container=\"db\"/> to"),
             (container("a-c", "pg"), "a selector of shop in policy 3"),
-            (container("\x1b[2J", "pg"), "container ?[2J ran in default"),
+            (
+                container("\x1b[2J", "pg"),
+                "container \\u{1b}[2J ran in default",
+            ),
             (pod("shop", ""), "<workload k8s_namespace=\"shop\"/>"),
         ] {
             let text = text(2, "sh", Some(found));

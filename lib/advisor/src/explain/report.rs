@@ -4,12 +4,12 @@
 use std::io::{self, Write};
 
 use dsi_engine::ScId;
+use dsi_engine::text::escape_unprintable;
 use serde::Serialize;
 
 use crate::{
     event::{denial::Denial, process::Process},
     policy::RuleReport,
-    text::replace_unprintable,
 };
 
 /// The subject or the object of a denial.
@@ -45,9 +45,9 @@ impl End {
         write!(out, "{}", self.of)?;
         match &self.context {
             Some(name) if self.scid == ScId::OUTSIDE.0 => {
-                write!(out, "{}", replace_unprintable(name))?
+                write!(out, "{}", escape_unprintable(name))?
             }
-            Some(name) => write!(out, "{} (ScID {})", replace_unprintable(name), self.scid)?,
+            Some(name) => write!(out, "{} (ScID {})", escape_unprintable(name), self.scid)?,
             None => write!(out, "ScID {}", self.scid)?,
         }
         Ok(())
@@ -56,7 +56,7 @@ impl End {
     /// Describes the object of an event about a file, which need not belong to a zone.
     fn file(&self, out: &mut dyn Write, event: &Denial) -> io::Result<()> {
         match &self.path {
-            Some(path) => write!(out, "file {}", replace_unprintable(path))?,
+            Some(path) => write!(out, "file {}", escape_unprintable(path))?,
             None if event.permission == "ipc" => write!(out, "a System V object")?,
             None => write!(out, "a file")?,
         }
@@ -70,16 +70,16 @@ impl End {
     fn text(&self, out: &mut dyn Write, path_kind: &str) -> io::Result<()> {
         self.zone(out)?;
         if let Some(node) = &self.node {
-            write!(out, " on node {}", replace_unprintable(node))?;
+            write!(out, " on node {}", escape_unprintable(node))?;
         }
         if let Some(address) = &self.address {
             write!(out, ", {address}")?;
         }
         if let Some(path) = &self.path {
-            write!(out, ", {path_kind} {}", replace_unprintable(path))?;
+            write!(out, ", {path_kind} {}", escape_unprintable(path))?;
         }
         if let (Some(pid), Some(binary)) = (self.pid, &self.binary) {
-            write!(out, ", process {pid} ({})", replace_unprintable(binary))?;
+            write!(out, ", process {pid} ({})", escape_unprintable(binary))?;
         }
         if let Some(process) = &self.process {
             write!(out, ", {}", process.details())?;
@@ -187,9 +187,9 @@ impl Explanation {
         writeln!(
             out,
             "{} {}: {verdict} on node {}{}",
-            replace_unprintable(&self.id),
+            escape_unprintable(&self.id),
             self.time,
-            replace_unprintable(&self.decided_on),
+            escape_unprintable(&self.decided_on),
             phase.map_or_else(String::new, |phase| format!(", {phase}")),
         )?;
         write!(out, "  who    ")?;
@@ -197,8 +197,8 @@ impl Explanation {
         write!(
             out,
             "  what   {} {}",
-            replace_unprintable(&self.class),
-            replace_unprintable(&self.permission)
+            escape_unprintable(&self.class),
+            escape_unprintable(&self.permission)
         )?;
         match self.protocol.as_str() {
             "" => writeln!(out)?,
@@ -213,7 +213,7 @@ impl Explanation {
             out,
             "  why    {} [{}]",
             self.reason.says,
-            replace_unprintable(&self.reason.name)
+            escape_unprintable(&self.reason.name)
         )?;
         if let Some(check) = self.reason.check {
             writeln!(out, "  check  {check}")?;
@@ -222,7 +222,7 @@ impl Explanation {
             writeln!(out, "  rule   {}: {}", said.policy, said.text)?;
         }
         if let Some(remark) = &self.remark {
-            writeln!(out, "         {}", replace_unprintable(remark))?;
+            writeln!(out, "         {}", escape_unprintable(remark))?;
         }
         if let Some(said) = &self.now {
             let still = match (said.allowed, said.mode) {
@@ -234,7 +234,7 @@ impl Explanation {
             writeln!(out, "  now    {} {still}: {}", said.policy, said.text)?;
         }
         for hint in &self.hints {
-            writeln!(out, "  hint   {}", replace_unprintable(hint))?;
+            writeln!(out, "  hint   {}", escape_unprintable(hint))?;
         }
         if let Some(allow) = &self.allow {
             let (these, say) = match allow.rules.len() {

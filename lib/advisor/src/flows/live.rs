@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use dsi_api::v1;
-use dsi_engine::{Phase, Reason, ScId, SnId, protocols::SCTP};
+use dsi_engine::{Phase, Reason, ScId, SnId, protocols::SCTP, text::escape_unprintable};
 use dsp_schema::{
     Names,
     analysis::{
@@ -17,7 +17,6 @@ use crate::{
         denial::Denial,
         query::{FIRST_EPHEMERAL, is_for_the_rules},
     },
-    text::replace_unprintable,
     time::now,
 };
 
@@ -137,7 +136,7 @@ impl LiveFlow {
             protocol,
             port,
             deed,
-            fault: is_fault.then(|| replace_unprintable(&flow.reason)),
+            fault: is_fault.then(|| escape_unprintable(&flow.reason)),
             hosts: hosts.to_vec(),
         })
     }
@@ -234,7 +233,7 @@ impl LiveFlows {
                 "" => Some(Phase::Execution),
                 name => Phase::from_name(name),
             };
-            (node.snid, (replace_unprintable(&node.name), phase))
+            (node.snid, (escape_unprintable(&node.name), phase))
         });
         Self {
             flows: BTreeMap::new(),

@@ -400,7 +400,7 @@ fn what_kubernetes_rejects_is_an_error_with_its_line() {
         ),
         (
             r#"from: [{podSelector: {matchLabels: {a: "\e[2J"}}}]"#,
-            "`?[2J` is not a label value",
+            "`\\u{1b}[2J` is not a label value",
         ),
         (
             "from: [{podSelector: {matchExpressions: [{key: a, operator: In}]}}]",

@@ -7,7 +7,7 @@ use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{NonFiniteFloatPolicy, Spanned, UserMessageFormatter};
 
 use super::{File, ImportError, Location};
-use crate::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 
 /// The maximum number of values in a file, counting each use of an alias in full.
 const MAX_NODES: usize = 1_000_000;
@@ -68,7 +68,7 @@ pub(super) fn parse(file: &File) -> Result<Vec<Node>, ImportError> {
             }
             _ => "",
         };
-        let message = format!("invalid YAML: {}{hint}", replace_unprintable(&message));
+        let message = format!("invalid YAML: {}{hint}", escape_unprintable(&message));
         invalid(&file.name, line, message)
     })
 }
@@ -93,7 +93,7 @@ fn invalid(file: &str, line: u64, message: String) -> ImportError {
 pub(super) fn quoted(text: &str) -> String {
     let short: String = text.chars().take(100).collect();
     let more = if short.len() < text.len() { "..." } else { "" };
-    format!("`{}{more}`", replace_unprintable(&short))
+    format!("`{}{more}`", escape_unprintable(&short))
 }
 
 /// A YAML node, with the file name and key that error messages need.

@@ -7,6 +7,7 @@ use dsi_engine::{
     Mode, ScId,
     files::{Area, FileMode},
     image::FileRole,
+    text::escape_unprintable,
 };
 use dsp_schema::{
     analysis::{FileAddition, zone_names},
@@ -30,7 +31,6 @@ use super::{
 use crate::{
     directories::{area, file_name, hazard, is_shared, move_advice},
     file_scan::FileScan,
-    text::replace_unprintable,
 };
 
 /// What a service or a container is known to use.
@@ -325,7 +325,7 @@ pub fn propose(
             .into_values()
             .filter(|it| it.confines || it.has_paths())
             .collect(),
-        notes: notes.iter().map(|note| replace_unprintable(note)).collect(),
+        notes: notes.iter().map(|note| escape_unprintable(note)).collect(),
     }
 }
 

@@ -5,7 +5,7 @@
 use std::{fmt::Write, path::Path};
 
 use super::propose::Proposal;
-use crate::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 
 const HEADER: &str = "\
 #!/bin/sh
@@ -21,13 +21,13 @@ pub fn labels(proposal: &Proposal) -> String {
     let mut script = HEADER.to_owned();
     for zone in &proposal.zones {
         if let Some(reason) = &zone.held_back {
-            let _ = writeln!(script, "\n# not labelled: {}", replace_unprintable(reason));
+            let _ = writeln!(script, "\n# not labelled: {}", escape_unprintable(reason));
         } else if zone.labelled {
             let _ = writeln!(
                 script,
                 "\n# {}: {}\ndsictl label set \"$root\"{} --scid {}",
                 zone.name,
-                replace_unprintable(&zone.units.join(", ")),
+                escape_unprintable(&zone.units.join(", ")),
                 quoted(&zone.program),
                 zone.scid
             );
@@ -38,7 +38,7 @@ pub fn labels(proposal: &Proposal) -> String {
     }
     for left in &proposal.left {
         let line = format!("{}: {}", left.unit, left.reason);
-        let _ = writeln!(script, "# {}", replace_unprintable(&line));
+        let _ = writeln!(script, "# {}", escape_unprintable(&line));
     }
     script
 }

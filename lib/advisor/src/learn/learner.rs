@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsi_engine::{AuditClass, ScId};
+use dsi_engine::{AuditClass, ScId, text::escape_unprintable};
 use dsp_schema::analysis::{
     Addition, Compiled, Describer, End, Grant, Obstacle, Operation, ProposalError, Question, When,
     Within,
@@ -18,15 +18,12 @@ use super::{
     report::{EventCounts, LearnedRules, LeftOut},
     widening::Widening,
 };
-use crate::{
-    event::{
-        denial::Denial,
-        query::{
-            FIRST_EPHEMERAL, Query, asked, asked_of_packet, danger, in_terms_of, is_answer,
-            is_for_the_rules,
-        },
+use crate::event::{
+    denial::Denial,
+    query::{
+        FIRST_EPHEMERAL, Query, asked, asked_of_packet, danger, in_terms_of, is_answer,
+        is_for_the_rules,
     },
-    text::replace_unprintable,
 };
 
 /// The maximum number of rules proposed for traffic from outside, where anyone can choose what to send.
@@ -128,7 +125,7 @@ impl<'p> Learner<'p> {
         if !is_for_the_rules(refusal) {
             let why = format!(
                 "{}: not caused by a missing rule",
-                replace_unprintable(&refusal.reason)
+                escape_unprintable(&refusal.reason)
             );
             return self.leave_out(self.what(refusal), why, 1);
         }
@@ -331,7 +328,7 @@ impl<'p> Learner<'p> {
         let words = Describer::of(self.policy.names());
         let [source, target] = [refusal.sscid, refusal.tscid].map(|scid| words.zone(ScId(scid)));
         let (permission, path) = (&refusal.permission, &refusal.path);
-        replace_unprintable(&match refusal.class.as_str() {
+        escape_unprintable(&match refusal.class.as_str() {
             "system" => format!("{source} {permission}"),
             "file" if !path.is_empty() => format!("{source} file:{permission} {path}"),
             class if path.is_empty() => format!("{source} {class}:{permission} {target}"),

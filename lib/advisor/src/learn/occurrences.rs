@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::{event::denial::Denial, text::replace_unprintable, time::moment_ns};
+use crate::{event::denial::Denial, time::moment_ns};
+use dsi_engine::text::escape_unprintable;
 
 /// The maximum number of programs that a rule's comment names, and the maximum number that are tracked.
 const NAMED: usize = 4;
@@ -43,7 +44,7 @@ impl Occurrences {
         if comm.is_empty() {
             self.unknown = true;
         } else if self.binaries.len() < MAX_BINARIES {
-            self.binaries.insert(replace_unprintable(comm));
+            self.binaries.insert(escape_unprintable(comm));
         }
     }
 

@@ -4,7 +4,7 @@
 use std::cell::OnceCell;
 use std::process::{Command, Stdio};
 
-use dsi_advisor::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 use ipnet::IpNet;
 use serde::{Serialize, Serializer};
 
@@ -58,7 +58,7 @@ impl<'a> Kubectl<'a> {
         command.args(words).arg("get").args(objects.split(' '));
         command.arg(format!("--output=jsonpath={path}"));
         let failed = |why: &str| {
-            let why = replace_unprintable(why.trim().lines().last().unwrap_or_default());
+            let why = escape_unprintable(why.trim().lines().last().unwrap_or_default());
             Failure::Kubernetes(format!("`{} get {objects}` failed: {why}", self.command))
         };
         let ran = command.stdin(Stdio::inherit()).output();

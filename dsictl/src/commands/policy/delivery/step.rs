@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use dsi_advisor::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::Diagnostics;
 use serde::Serialize;
 
@@ -151,7 +151,7 @@ impl Report for Step {
             } => writeln!(out, "{node}: rejected: {error}"),
             Self::Node { node, .. } => writeln!(out, "{node}: not yet active"),
             Self::NodeError { node, error, .. } => {
-                writeln!(out, "{node}: ERROR: {}", replace_unprintable(error))
+                writeln!(out, "{node}: ERROR: {}", escape_unprintable(error))
             }
             Self::Checked { version } => writeln!(out, "dry run: this would be policy {version}"),
             Self::Unchanged { version } => {
@@ -189,7 +189,7 @@ impl Report for Step {
 /// Describes who applied a policy version and when, for the text report.
 pub fn applied_in_words(applied: &str, by: &str, comment: &str) -> String {
     let comment = crate::commands::policy::history::comment_text(comment);
-    match replace_unprintable(&comment).as_str() {
+    match escape_unprintable(&comment).as_str() {
         "" => format!("applied {applied} by {by}"),
         comment => format!("applied {applied} by {by} ({comment})"),
     }

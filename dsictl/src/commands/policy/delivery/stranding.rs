@@ -7,14 +7,12 @@ use std::{
     time::Duration,
 };
 
-use dsi_advisor::{
-    lockout::{
-        Warning,
-        stranding::{Fate, ZoneChange, may_strand},
-    },
-    text::replace_unprintable,
+use dsi_advisor::lockout::{
+    Warning,
+    stranding::{Fate, ZoneChange, may_strand},
 };
 use dsi_api::v1;
+use dsi_engine::text::escape_unprintable;
 use tokio::{
     task::{JoinSet, spawn_blocking},
     time::{Instant, timeout, timeout_at},
@@ -142,7 +140,7 @@ impl Stranding {
                     scid: process.scid,
                     keeps_zone: fate == Fate::Renumbered,
                     is_handed_over: change.hands_over(process.scid),
-                    line: replace_unprintable(&line),
+                    line: escape_unprintable(&line),
                 });
             }
         }

@@ -7,8 +7,9 @@ use std::{
     time::Duration,
 };
 
-use dsi_advisor::{lockout::Warning, text::replace_unprintable};
+use dsi_advisor::lockout::Warning;
 use dsi_api::v1;
+use dsi_engine::text::escape_unprintable;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -46,7 +47,7 @@ impl Report for Restart {
             true => format!("{node}: restarted {unit}"),
             false => format!("{node}: did not restart {unit}: {why}"),
         };
-        writeln!(out, "{}", replace_unprintable(&line))
+        writeln!(out, "{}", escape_unprintable(&line))
     }
 }
 
@@ -198,8 +199,8 @@ impl ZoneSteps<'_> {
             };
             output.warn(Warning {
                 code: it.code,
-                message: replace_unprintable(&message),
-                help: replace_unprintable(&it.fix),
+                message: escape_unprintable(&message),
+                help: escape_unprintable(&it.fix),
             });
         }
         let done = outcomes.into_iter().filter(|outcome| outcome.restarted);
@@ -233,7 +234,7 @@ impl ZoneSteps<'_> {
         if !self.may_restart {
             let lines = services
                 .iter()
-                .map(|(node, unit)| replace_unprintable(&format!("{node}: {unit}")));
+                .map(|(node, unit)| escape_unprintable(&format!("{node}: {unit}")));
             let question = format!(
                 "These services enter their zones only when they restart:\n  {}\nRestart them now?",
                 first_few(lines.collect()).join("\n  ")

@@ -3,9 +3,8 @@
 
 use std::io::{self, Write};
 
-use dsi_advisor::{
-    flows::cut_off::CutOffReport, impact::Impact, policy::RuleReport, text::replace_unprintable,
-};
+use dsi_advisor::{flows::cut_off::CutOffReport, impact::Impact, policy::RuleReport};
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::analysis::{Pairing, Setting};
 use serde::Serialize;
 
@@ -233,7 +232,7 @@ impl Report for DiffReport {
             )?;
         }
         for line in &self.lines {
-            writeln!(out, "{}", replace_unprintable(&line.text))?;
+            writeln!(out, "{}", escape_unprintable(&line.text))?;
             writeln!(out, "    before: {}", listed(&line.before))?;
             writeln!(out, "    after:  {}", listed(&line.after))?;
             if let Some(flows) = line.flows {

@@ -7,6 +7,7 @@ use dsi_api::v1;
 use dsi_engine::{
     ScId, SnId,
     container::{Placement, Reference},
+    text::escape_unprintable,
 };
 use dsp_schema::analysis::Compiled;
 use serde::Serialize;
@@ -18,7 +19,6 @@ use crate::{
         labels::{self, Labels},
         yaml::Field,
     },
-    text::replace_unprintable,
 };
 
 /// A container that a node reports.
@@ -85,7 +85,7 @@ impl PodCheck {
             );
         }
         let lines = self.moved.iter().map(line).chain([summary]);
-        lines.map(|it| replace_unprintable(&it)).collect()
+        lines.map(|it| escape_unprintable(&it)).collect()
     }
 }
 

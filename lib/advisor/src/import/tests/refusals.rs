@@ -99,7 +99,7 @@ fn calico() {
             ("== 'b'", "in {'b' 'c'}", "expected `,` or `}`"),
             ("a == 'b'", "(has(a)", "expected `)` at its end"),
             ("a == 'b'", "global()", "only `namespaceSelector`"),
-            ("a == 'b'", "\\e[2J", "at `?[2J`"),
+            ("a == 'b'", "\\e[2J", "at `\\u{1b}[2J`"),
             ("a == 'b'", &deep, "fewer nested"),
             ("a == 'b'", &long, "longer than"),
             ("Deny", "Drop", "expected Allow, Deny, Pass or Log"),
