@@ -3,7 +3,8 @@
 //! must not move the cursor, change colours or reorder a line.
 //!
 //! The filter cannot tell a user's line feed from `dsictl`'s own, so it passes line feeds and tabs. A report that prints
-//! a field which may contain them uses [`escape_unprintable`](dsi_engine::text::escape_unprintable), or [`table`](crate::output::table).
+//! a field which may contain them uses [`escape_unprintable`](dsi_engine::text::escape_unprintable), or
+//! [`table`](crate::output::table).
 
 use std::io::{self, Write};
 

@@ -11,7 +11,6 @@ use dsi_engine::{Mode, ScId};
 
 /// One difference between two policies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PolicyChange {
     /// An attribute of the document. If it is `default`, every decision that no rule of either policy makes differs too.
     Setting(Setting),
@@ -36,7 +35,6 @@ pub enum PolicyChange {
 
 /// All that differs between two policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PolicyDifference {
     /// The differences, in the order of their kinds.
     pub changes: Vec<PolicyChange>,

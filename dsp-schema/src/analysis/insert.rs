@@ -59,7 +59,6 @@ pub fn with_rules(text: &str, additions: &[Addition]) -> Option<(String, Vec<Str
 
 /// What to add to a `<zone>`.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct FileAddition {
     /// The zone's name.
     pub zone: String,

@@ -130,7 +130,7 @@ impl Compiled {
     }
 
     /// Counts the changes in `after` that none of the questions covers, or that do not allow an access.
-    pub fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
+    pub(crate) fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
         let mut difference = PolicyDifference::default();
         decisions::compare(self, after, &mut difference);
         let permissions = requested(about);

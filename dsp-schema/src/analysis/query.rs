@@ -7,7 +7,6 @@ use super::question::{Question, When, Within};
 
 /// What a [`Query`] asks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Topic {
     /// A permission, or where a process runs.
     Access(Question),
@@ -22,7 +21,6 @@ pub enum Topic {
 
 /// A question, with all that limits it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Query {
     /// What is asked.
     pub topic: Topic,
@@ -51,7 +49,6 @@ impl Query {
 
 /// A line of a file of expectations.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExpectedAnswer {
     /// The line number.
     pub line: usize,

@@ -12,8 +12,9 @@ mod suggest;
 mod terminal;
 
 pub(crate) use problems::{Id, namespace_help, zone_in_words};
+pub(crate) use report::MAX_ERRORS;
 pub(crate) use report::{Collector, Problem};
-pub use report::{Diagnostics, MAX_ERRORS, Related, Report};
+pub use report::{Diagnostics, Related, Report};
 pub use source::{Position, Source};
 pub(crate) use suggest::{nearest, shown};
 pub use terminal::render;

@@ -7,7 +7,7 @@ use std::fmt;
 use std::ops::Range;
 
 /// The most errors that one parse reports; further errors are only counted.
-pub const MAX_ERRORS: usize = 100;
+pub(crate) const MAX_ERRORS: usize = 100;
 
 /// Another location that a diagnostic refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,7 +138,7 @@ impl Diagnostics {
     }
 
     /// Whether the diagnostics are only warnings.
-    pub fn are_warnings(&self) -> bool {
+    pub(crate) fn are_warnings(&self) -> bool {
         self.warnings
     }
 

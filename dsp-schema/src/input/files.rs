@@ -114,7 +114,7 @@ fn line(bytes: &[u8]) -> Option<(&str, &[u8])> {
 }
 
 /// Whether a path stays below the directory that it starts in, whatever system reads it.
-pub fn is_href(text: &str) -> bool {
+pub(crate) fn is_href(text: &str) -> bool {
     let part = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
             && part

@@ -33,7 +33,6 @@ use splice::{place, place_declarations, splice, take_uses};
 
 /// A policy, with the state needed to parse its next version incrementally.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct IncrementalPolicy {
     policy: Policy,
 

@@ -72,7 +72,7 @@ pub struct Peers {
 
 impl Peers {
     /// Whether this end includes anything outside the cluster.
-    pub fn has_outside(&self) -> bool {
+    pub(crate) fn has_outside(&self) -> bool {
         self.outside || !self.networks.is_empty()
     }
 

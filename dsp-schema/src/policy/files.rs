@@ -10,7 +10,6 @@ use std::ops::Range;
 
 /// An item of a list in `<files>`, or the `path` of a `<program>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListedPath {
     /// Which attribute lists it.
     pub role: FileRole,
@@ -32,7 +31,6 @@ pub(crate) fn is_foreign_separator(path: &[u8], at: usize) -> bool {
 
 /// Why a text is not a path that a rule can name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PathError {
     /// It does not begin with a slash.
     #[error("it is not absolute")]

@@ -221,7 +221,7 @@ impl Zones {
     }
 
     /// Whether the set stands for `outside`.
-    pub fn is_outside(&self) -> bool {
+    pub(crate) fn is_outside(&self) -> bool {
         self.only() == Some(ScId::OUTSIDE)
     }
 

@@ -103,7 +103,7 @@ pub struct Permissions {
 
 /// Addresses outside of the cluster, and the ports of a rule's target. Between two zones it has ports only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Place {
+pub(crate) struct Place {
     /// The network's first address and prefix length; `None` for any address.
     pub network: Option<(IpAddr, u8)>,
     /// The first and last port; `None` for any port.
@@ -152,7 +152,7 @@ impl Ends {
     }
 
     /// Whether the source or the target is outside the cluster.
-    pub fn has_outside(&self) -> bool {
+    pub(crate) fn has_outside(&self) -> bool {
         self.source.is_outside() || self.target.is_outside()
     }
 }

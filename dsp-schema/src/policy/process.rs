@@ -49,7 +49,7 @@ pub struct Selector {
 }
 
 /// Whether the `path` of a `<workload>` may be this text.
-pub fn is_program_path(text: &str) -> bool {
+pub(crate) fn is_program_path(text: &str) -> bool {
     text.len() <= MAX_NAME && is_plain_path(text)
 }
 

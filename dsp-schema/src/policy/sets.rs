@@ -13,7 +13,6 @@ pub type PortRange = (u16, u16);
 
 /// The named sets of all files of a policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Sets {
     /// The `<addresses>`, by name.
     pub addresses: BTreeMap<String, NamedSet<Network>>,
@@ -30,7 +29,6 @@ impl Sets {
 
 /// An `<addresses>` or a `<ports>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NamedSet<T> {
     /// The members in ascending order, including those of nested sets.
     pub members: Arc<[T]>,

@@ -237,7 +237,7 @@ impl Policy {
     }
 
     /// The value of `files` for the zones that have none of their own.
-    pub fn general_file_mode(&self) -> FileMode {
+    pub(crate) fn general_file_mode(&self) -> FileMode {
         self.file_mode.unwrap_or(self.defaults.file_mode())
     }
 

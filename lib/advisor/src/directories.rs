@@ -28,13 +28,13 @@ fn is_among(path: &FilePath, list: &str) -> bool {
 }
 
 /// Whether a directory holds the files of many services, so that no zone should get all of it.
-pub fn is_shared(path: &FilePath) -> bool {
+pub(crate) fn is_shared(path: &FilePath) -> bool {
     is_among(path, HOMES) || is_among(path, SHARED)
 }
 
 /// The entry of a directory such as /var/lib or /run that a path is in. In /opt, where that entry also holds programs, it
 /// is the next level.
-pub fn own_directory(path: &FilePath) -> Option<FilePath> {
+pub(crate) fn own_directory(path: &FilePath) -> Option<FilePath> {
     let is_home = |it: FilePath| match it.is_within("/opt") {
         true => components(it.as_bytes()).count() == 2,
         false => is_among(&it, HOMES),
@@ -49,7 +49,7 @@ pub(crate) fn is_home_directory(path: &FilePath) -> bool {
 }
 
 /// The directory of a user's home that holds their mail, if a path is in it. Its folders and indexes come and go.
-pub fn mail_directory(path: &FilePath) -> Option<FilePath> {
+pub(crate) fn mail_directory(path: &FilePath) -> Option<FilePath> {
     path.ancestors().find(|it| {
         let names: Vec<&[u8]> = components(it.as_bytes()).collect();
         matches!(names[..], [b"home", _, b"mail" | b"Maildir"])
@@ -74,7 +74,7 @@ pub(crate) fn is_named_like_a_secret(path: &FilePath) -> bool {
 
 /// The directory that a strict zone can safely get for a file that it reads: a site in /var/www, its own directory in /etc,
 /// or else the file's directory, unless others keep their files there too.
-pub fn readable_directory(path: &FilePath, zone: &str) -> Option<FilePath> {
+pub(crate) fn readable_directory(path: &FilePath, zone: &str) -> Option<FilePath> {
     let names: Vec<&[u8]> = components(path.as_bytes()).collect();
     let is_zones = |name: &[u8]| zone.split(['-', '_']).next().map(str::as_bytes) == Some(name);
     let depth = match names[..] {
@@ -97,13 +97,13 @@ pub fn file_name(path: &FilePath) -> String {
 }
 
 /// The built-in area that a path is in.
-pub fn area(path: &FilePath) -> Option<Area> {
+pub(crate) fn area(path: &FilePath) -> Option<Area> {
     let found = AREAS.iter().find(|(area, _)| path.is_within(area));
     found.map(|(_, area)| *area)
 }
 
 /// Why a path must not be granted without a warning.
-pub fn hazard(path: &FilePath, role: FileRole) -> Option<&'static str> {
+pub(crate) fn hazard(path: &FilePath, role: FileRole) -> Option<&'static str> {
     let name = path.as_bytes().strip_prefix(b"/dev/").unwrap_or_default();
     let is_raw = RAW_DEVICES
         .split(' ')
@@ -113,7 +113,7 @@ pub fn hazard(path: &FilePath, role: FileRole) -> Option<&'static str> {
 }
 
 /// What to do about a file that a service replaces through a temporary name in a shared directory.
-pub fn move_advice(directory: &FilePath, zone: &str) -> String {
+pub(crate) fn move_advice(directory: &FilePath, zone: &str) -> String {
     let home = if is_among(directory, HOMES) {
         directory.to_string()
     } else {

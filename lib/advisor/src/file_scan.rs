@@ -29,7 +29,6 @@ const SYSTEM: &str = "/bin /dev /lib /lib32 /lib64 /libx32 /proc /sbin /sys /usr
 
 /// Where and for how long to look. The paths that it takes and returns are those inside its root directory.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct FileScan {
     root: PathBuf,
     /// Whether the file system at each of this machine's mount points is local.

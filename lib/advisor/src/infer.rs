@@ -62,7 +62,6 @@ pub use self::{
 
 /// All that [`inspect`] proposes.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Inference {
     /// The zones and their rules.
     pub proposal: Proposal,

@@ -98,7 +98,7 @@ const LOGIN_PROGRAMS: [&str; 29] = [
 ];
 
 /// Services that run a DHCP client.
-pub const DHCP_CLIENTS: [&str; 4] = [
+pub(crate) const DHCP_CLIENTS: [&str; 4] = [
     "dhcpcd.service",
     "networking.service",
     "NetworkManager.service",
@@ -106,7 +106,7 @@ pub const DHCP_CLIENTS: [&str; 4] = [
 ];
 
 /// Services that run an NTP client.
-pub const NTP_CLIENTS: [&str; 8] = [
+pub(crate) const NTP_CLIENTS: [&str; 8] = [
     "chrony.service",
     "chronyd-restricted.service",
     "chronyd.service",
@@ -118,20 +118,20 @@ pub const NTP_CLIENTS: [&str; 8] = [
 ];
 
 /// The name of a unit without its instance and suffix: `getty` of `getty@tty1.service`.
-pub fn stem(unit: &str) -> &str {
+pub(crate) fn stem(unit: &str) -> &str {
     let parts = unit.split_once('@').or_else(|| unit.rsplit_once('.'));
     parts.map_or(unit, |(stem, _)| stem)
 }
 
 /// Whether a unit starts login sessions, or is one.
-pub fn is_login_unit(unit: &str) -> bool {
+pub(crate) fn is_login_unit(unit: &str) -> bool {
     LOGIN_UNITS.contains(&stem(unit))
         || unit.starts_with("user@")
         || (unit.starts_with("session-") && unit.ends_with(".scope"))
 }
 
 /// Whether a cgroup is that of a login unit, or encloses one.
-pub fn is_login_cgroup(path: &str) -> bool {
+pub(crate) fn is_login_cgroup(path: &str) -> bool {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     match parts[..] {
         [] | ["system.slice" | "user.slice"] => true,
@@ -145,7 +145,7 @@ pub fn is_login_cgroup(path: &str) -> bool {
 }
 
 /// Whether logins go through the program at this path.
-pub fn is_login_program(path: &str) -> bool {
+pub(crate) fn is_login_program(path: &str) -> bool {
     let name = path.rsplit('/').next();
     name.is_some_and(|name| LOGIN_PROGRAMS.contains(&name))
 }

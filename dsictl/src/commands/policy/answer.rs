@@ -152,7 +152,6 @@ impl<'p> Answerer<'p> {
         Self { machine, ..self }
     }
 
-    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn answer(&self, query: &Query) -> AnswerReport {
         let (asked, when, within) = (self.asked, query.when(), query.within());
         match query.topic() {
@@ -176,7 +175,6 @@ impl<'p> Answerer<'p> {
             Topic::Association(question) => {
                 AnswerReport::of_association(asked, question, when, within)
             }
-            _ => unreachable!("the lint above finds a topic without an arm"),
         }
     }
 }

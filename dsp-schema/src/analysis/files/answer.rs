@@ -31,7 +31,6 @@ const NOT_DEVICES: &[&str] = &["/dev/hugepages", "/dev/mqueue", "/dev/shm"];
 
 /// May a process of a zone, outside any container, read, write or execute the file at a path?
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FileQuestion {
     /// The zone of the process.
     pub zone: ScId,
@@ -115,7 +114,6 @@ impl Object for FileQuestion {
 /// What decides an access to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum FileCause {
     /// File rules do not apply to `default`.
     Exempt,
@@ -153,7 +151,6 @@ pub enum FileCause {
 
 /// The engine's result for an access to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct FileFinding {
     /// The outcome under enforcement. What `files="audit"` or `"strict-audit"` only logs is [`Outcome::Told`].
     pub outcome: Outcome,
@@ -169,7 +166,6 @@ pub struct FileFinding {
 
 /// The result for some phases and times.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FileCase {
     /// The phases and times.
     pub space: Space,
@@ -179,7 +175,6 @@ pub struct FileCase {
 
 /// The answer, case by case; one case if neither phase nor time matters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FileAnswer {
     /// The phases and times that the question covers.
     pub asked: Space,

@@ -19,7 +19,6 @@ const STEPS: usize = 500_000;
 
 /// A changed value of `files`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ModeChange {
     /// The zone; `None` for the attribute of `<DSP>`, which applies to all zones without their own.
     pub zone: Option<ScId>,
@@ -31,7 +30,6 @@ pub struct ModeChange {
 
 /// Whose access changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum FileSubject {
     /// A zone that has a rule for the path or a directory above it, in either policy.
     Zone(ScId),
@@ -41,7 +39,6 @@ pub enum FileSubject {
 
 /// A change of the access to some listed paths, and to what lies below them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct FileChange {
     /// Whose access changes.
     pub subject: FileSubject,

@@ -20,7 +20,6 @@ const CLAIM_STEPS: usize = 20;
 
 /// A change of what some zones may do with the addresses of some names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct HostChange {
     /// A connection or a datagram.
     pub operation: Operation,

@@ -21,7 +21,6 @@ use std::collections::BTreeMap;
 
 /// May the source send packets of a protocol to the target? Without a target: may it create that protocol's sockets?
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct ProtocolQuestion {
     /// The number of the IP protocol.
     pub protocol: u8,

@@ -16,7 +16,6 @@ const STEPS: usize = 500_000;
 /// The far end of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum ProtocolPeer {
     /// Multicast groups. The same grant decides whether the zone may create sockets.
     Groups,
@@ -28,7 +27,6 @@ pub enum ProtocolPeer {
 
 /// A change of what some zones may do with a protocol.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct ProtocolChange {
     /// The number of the IP protocol.
     pub protocol: u8,

@@ -8,7 +8,7 @@ use crate::time::moment_ns;
 
 /// How complete a series of recorded events is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Coverage {
+pub(crate) struct Coverage {
     /// The time of the earliest event, in nanoseconds since 1970. It is serialized as a timestamp.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "moment")]
     first: Option<i64>,
@@ -24,7 +24,7 @@ fn moment<S: Serializer>(time: &Option<i64>, to: S) -> Result<S::Ok, S::Error> {
 
 impl Coverage {
     /// Adds one event to the period and to the count of missing denials.
-    pub fn note(&mut self, refusal: &Denial) {
+    pub(crate) fn note(&mut self, refusal: &Denial) {
         self.missing = self.missing.saturating_add(refusal.suppressed);
         let at = refusal.time_unix_ns;
         if at > 0 && refusal.reason != "lost" {
@@ -34,7 +34,7 @@ impl Coverage {
     }
 
     /// The period from the first event to the last, as text; `None` if no event has a timestamp.
-    pub fn period(&self) -> Option<String> {
+    pub(crate) fn period(&self) -> Option<String> {
         let [first, last] = [self.first?, self.last?].map(|at| moment_ns(at.into()));
         Some(format!("from {first} to {last}"))
     }

@@ -105,7 +105,7 @@ impl Denial {
     }
 
     /// Whether the access was allowed, in any mode, and is logged only because a staged rule matches it.
-    pub fn is_staged(&self) -> bool {
+    pub(crate) fn is_staged(&self) -> bool {
         matches!(self.cause(), Some(Reason::StagedDeny | Reason::StagedGrant))
     }
 
@@ -170,7 +170,7 @@ impl Denial {
     }
 
     /// The name of the AF_UNIX socket without its escapes; `None` if it is not UTF-8, or the event is about a file.
-    pub fn socket_path(&self) -> Option<String> {
+    pub(crate) fn socket_path(&self) -> Option<String> {
         let mut parts = self.path.split("\\x");
         let mut bytes = Vec::from(parts.next().filter(|_| !self.is_file())?);
         for part in parts {

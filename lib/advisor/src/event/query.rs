@@ -29,7 +29,7 @@ pub struct Query {
 impl Query {
     /// The assumption behind the policy query, if it still matters after `question` was translated into a policy's
     /// terms. Without ports, a reply is an ordinary datagram.
-    pub fn taken_in(&self, question: &Question) -> Option<&'static str> {
+    pub(crate) fn taken_in(&self, question: &Question) -> Option<&'static str> {
         let is_plain = matches!(
             question,
             Question::Permission {
@@ -51,7 +51,7 @@ pub fn answer(policy: &Compiled, refusal: &Denial, question: &Question, when: &W
 }
 
 /// [`Compiled::in_its_terms`] for a question about a denial. An association keeps its port in any policy.
-pub fn in_terms_of(policy: &Compiled, refusal: &Denial, question: &Question) -> Question {
+pub(crate) fn in_terms_of(policy: &Compiled, refusal: &Denial, question: &Question) -> Question {
     match refusal.is_association() {
         true => *question,
         false => policy.in_its_terms(question),
@@ -59,7 +59,7 @@ pub fn in_terms_of(policy: &Compiled, refusal: &Denial, question: &Question) -> 
 }
 
 /// Whether the policy's rules caused a denial, so that a rule can change the outcome.
-pub fn is_for_the_rules(refusal: &Denial) -> bool {
+pub(crate) fn is_for_the_rules(refusal: &Denial) -> bool {
     match refusal.cause() {
         Some(
             Reason::NoPermission
@@ -96,7 +96,7 @@ enum Direction<'p> {
 /// The query that the kernel evaluated for a denial; `None` if no rule can cover it. `policy` is the policy that denied the
 /// access. If the event does not say which end opened a connection, the direction that `policy` denies is assumed. For
 /// files, see [`file::question`](super::file::question).
-pub fn asked(refusal: &Denial, policy: Option<&Compiled>) -> Option<Query> {
+pub(crate) fn asked(refusal: &Denial, policy: Option<&Compiled>) -> Option<Query> {
     question(refusal, Direction::Unknown(policy))
 }
 
@@ -204,7 +204,7 @@ fn service_at(policy: &Compiled, path: &str) -> Option<ScId> {
 }
 
 /// What else the narrowest rule for a query allows, because the policy language cannot be more specific.
-pub fn generalised(question: &Question, policy: &Compiled) -> Option<&'static str> {
+pub(crate) fn generalised(question: &Question, policy: &Compiled) -> Option<&'static str> {
     if policy.grant(question).is_ok_and(|grant| grant.is_short()) {
         return match question {
             Question::Permission {
@@ -318,12 +318,12 @@ fn port(number: u32) -> Option<(u16, u16)> {
 }
 
 /// Whether a denied packet looks like a reply: from a non-ephemeral port to an ephemeral one.
-pub fn is_answer(refusal: &Denial) -> bool {
+pub(crate) fn is_answer(refusal: &Denial) -> bool {
     (1..FIRST_EPHEMERAL).contains(&refusal.source_port) && refusal.target_port >= FIRST_EPHEMERAL
 }
 
 /// Whether a denied packet looks like a request: from an ephemeral port to a non-ephemeral one.
-pub fn is_request(refusal: &Denial) -> bool {
+pub(crate) fn is_request(refusal: &Denial) -> bool {
     (1..FIRST_EPHEMERAL).contains(&refusal.target_port) && refusal.source_port >= FIRST_EPHEMERAL
 }
 

@@ -43,7 +43,7 @@ impl Renumbering {
 
 /// A group of recorded flows that a policy cannot tell apart. The source is the end that sends the packets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LiveFlow {
+pub(crate) struct LiveFlow {
     /// The sender. A node, address or port that was not recorded is left open.
     pub(crate) source: End,
     /// The owner of the receiving socket. Details that were not recorded are left open.
@@ -60,7 +60,7 @@ pub struct LiveFlow {
 
 /// How often a flow was seen, and when last.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// The number of new flows; 0 if only flows that began earlier were still active.
     pub(crate) count: u64,
     pub(crate) last_ms: i64,

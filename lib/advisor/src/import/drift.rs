@@ -11,7 +11,6 @@ pub use self::pods::{PodCheck, RunningContainer};
 
 /// What the objects of a cluster say now.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Cluster {
     imported: Imported,
     pods: pods::Pods,

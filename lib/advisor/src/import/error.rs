@@ -67,9 +67,9 @@ pub(super) struct Budget(usize);
 impl Budget {
     const LIMIT: usize = 100_000_000;
     /// The cost of an import step that allocates memory, in elementary steps.
-    pub const ALLOCATION: usize = 20;
+    pub(crate) const ALLOCATION: usize = 20;
 
-    pub fn spend(&mut self, steps: usize) -> Result<(), ImportError> {
+    pub(crate) fn spend(&mut self, steps: usize) -> Result<(), ImportError> {
         self.0 = self.0.saturating_add(steps);
         at_most(self.0, Self::LIMIT, "steps to translate")
     }

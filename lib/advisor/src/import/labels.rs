@@ -30,7 +30,7 @@ pub(super) struct Requirement {
 
 impl Requirement {
     /// Whether this value of the label, or its absence, meets the requirement.
-    pub fn accepts(&self, value: Option<&str>) -> bool {
+    pub(crate) fn accepts(&self, value: Option<&str>) -> bool {
         let is_listed = |value| self.values.is_empty() || self.values.contains(value);
         value.is_some_and(is_listed) != self.negated
     }

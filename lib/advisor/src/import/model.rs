@@ -49,7 +49,7 @@ pub(super) enum Action {
 
 impl Action {
     /// A pass can end in either verdict, so it becomes two rules: one that only allows and one that only denies.
-    pub fn bounds(self) -> &'static [Bound] {
+    pub(crate) fn bounds(self) -> &'static [Bound] {
         match self {
             Self::Allow => &[Bound::Narrow],
             Self::Deny => &[Bound::Wide],
@@ -93,7 +93,7 @@ pub(super) struct Pods {
 
 impl Pods {
     /// The pods that are in both; `None` if they name different namespaces.
-    pub fn and(&self, other: &Self) -> Option<Self> {
+    pub(crate) fn and(&self, other: &Self) -> Option<Self> {
         let mut both = self.clone();
         if let Some(name) = &other.namespace
             && both.namespace.get_or_insert_with(|| name.clone()) != name
@@ -110,7 +110,7 @@ impl Pods {
     }
 
     /// The requirements on the labels of the namespace.
-    pub fn namespace_tests(&self) -> &[super::labels::Requirement] {
+    pub(crate) fn namespace_tests(&self) -> &[super::labels::Requirement] {
         self.namespaces.as_ref().map_or(&[], |it| &it.0)
     }
 }

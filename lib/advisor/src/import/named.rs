@@ -58,7 +58,7 @@ impl Server {
         })
     }
 
-    pub fn defines(&self, name: &str) -> bool {
+    pub(crate) fn defines(&self, name: &str) -> bool {
         self.ports.iter().any(|it| it.0 == name)
     }
 

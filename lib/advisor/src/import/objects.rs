@@ -97,7 +97,7 @@ pub(super) struct Object<'a> {
 
 impl<'a> Object<'a> {
     /// The name in messages and comments.
-    pub fn full_name(&self) -> String {
+    pub(crate) fn full_name(&self) -> String {
         match self.namespace {
             Some(namespace) => format!("{namespace}/{}", self.name),
             None => self.name.to_owned(),

@@ -55,7 +55,7 @@ impl Regions {
 
     /// `by_address` has the allowed ports of each region. `by_name` has the same for the addresses of some host names.
     /// Also returns, for each item of `by_name`, whether the result allows less for it.
-    pub fn express(
+    pub(crate) fn express(
         &self,
         by_address: &[PortsId],
         by_name: &[(&[String], Vec<PortsId>)],

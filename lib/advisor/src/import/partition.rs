@@ -190,7 +190,7 @@ impl Cell<'_> {
     }
 
     /// The cell's labels as `k8s_labels`. With `negations`, this selects exactly the cell; without, other cells too.
-    pub fn selector(&self, negations: bool) -> String {
+    pub(crate) fn selector(&self, negations: bool) -> String {
         let mut items = Vec::new();
         for (key, value) in &self.labels {
             items.push(value.map_or_else(|| (*key).to_owned(), |value| format!("{key}={value}")));

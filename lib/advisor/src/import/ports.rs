@@ -26,7 +26,7 @@ impl Ports {
         Self::default().complement()
     }
 
-    pub fn all_sctp() -> Self {
+    pub(crate) fn all_sctp() -> Self {
         Self::default().with(SCTP, vec![EVERY_PORT])
     }
 
@@ -37,13 +37,13 @@ impl Ports {
     }
 
     /// The same set, with ping exactly if it has all of TCP and UDP.
-    pub fn with_implied_ping(self) -> Self {
+    pub(crate) fn with_implied_ping(self) -> Self {
         let is_implied = self.0[TCP] == [EVERY_PORT] && self.0[UDP] == [EVERY_PORT];
         self.with(PING, Vec::from_iter(is_implied.then_some(EVERY_PORT)))
     }
 
     /// Whether the set has all that an `<allow>` without ports covers.
-    pub fn has_all_but_sctp(&self) -> bool {
+    pub(crate) fn has_all_but_sctp(&self) -> bool {
         [TCP, UDP, PING]
             .iter()
             .all(|it| self.0[*it] == [EVERY_PORT])
@@ -71,7 +71,7 @@ impl Ports {
         self.0.iter().map(Vec::len).sum::<usize>() - shared.count()
     }
 
-    pub fn complement(&self) -> Self {
+    pub(crate) fn complement(&self) -> Self {
         Self(self.0.each_ref().map(|ranges| {
             let mut gaps = Vec::new();
             let mut next = Some(1);
@@ -87,7 +87,7 @@ impl Ports {
         }))
     }
 
-    pub fn union(&self, other: &Self) -> Self {
+    pub(crate) fn union(&self, other: &Self) -> Self {
         Self::new(
             [TCP, UDP, SCTP, PING]
                 .map(|protocol| [&self.0[protocol][..], &other.0[protocol]].concat()),
@@ -99,7 +99,7 @@ impl Ports {
     }
 
     /// The set of ports cut down to its first `most` ranges.
-    pub fn truncated(&self, most: usize) -> Self {
+    pub(crate) fn truncated(&self, most: usize) -> Self {
         let [mut tcp, mut udp, mut sctp, _] = self.0.clone();
         tcp.truncate(most);
         udp.truncate(most - tcp.len());
@@ -158,13 +158,13 @@ impl Table {
         ids[0]
     }
 
-    pub fn complement(id: PortsId) -> PortsId {
+    pub(crate) fn complement(id: PortsId) -> PortsId {
         PortsId(id.0 ^ 1)
     }
 
     /// The set for peers with which no rule affects ping. It has ping only along with all of TCP and UDP, so that
     /// sets which mean the same are equal.
-    pub fn ignoring_ping(&mut self, id: PortsId) -> PortsId {
+    pub(crate) fn ignoring_ping(&mut self, id: PortsId) -> PortsId {
         if let Some(known) = self.ignoring_ping[id.0 as usize] {
             return known;
         }
@@ -181,7 +181,7 @@ impl Table {
         self.intersection(a, Self::complement(b), budget)
     }
 
-    pub fn union(
+    pub(crate) fn union(
         &mut self,
         a: PortsId,
         b: PortsId,
@@ -205,7 +205,7 @@ impl Table {
         Ok(id)
     }
 
-    pub fn intersection(
+    pub(crate) fn intersection(
         &mut self,
         a: PortsId,
         b: PortsId,

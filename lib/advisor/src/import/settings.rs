@@ -9,7 +9,6 @@ use super::Options;
 
 /// The [`Options`] of an import, and the choices that other policy languages need.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Settings {
     pub(super) options: Options,
     pub(super) pod_networks: Vec<IpNet>,

@@ -111,7 +111,7 @@ impl<'a> Field<'a> {
         Self { file, name, node }
     }
 
-    pub fn location(self) -> Location {
+    pub(crate) fn location(self) -> Location {
         let (file, line) = (self.file.to_owned(), self.node.line);
         Location { file, line }
     }
@@ -142,7 +142,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub fn integer(self) -> Result<i128, ImportError> {
+    pub(crate) fn integer(self) -> Result<i128, ImportError> {
         match self.node.value {
             Value::Integer(number) => Ok(number),
             _ => Err(self.mistyped("a whole number")),
@@ -157,7 +157,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub fn boolean(self) -> Result<bool, ImportError> {
+    pub(crate) fn boolean(self) -> Result<bool, ImportError> {
         match self.node.value {
             Value::Boolean(value) => Ok(value),
             _ => Err(self.mistyped("true or false")),
@@ -165,7 +165,7 @@ impl<'a> Field<'a> {
     }
 
     /// The meaning of a string that must be one of some words. `what` is their name in the error.
-    pub fn one_of<T: Copy>(self, what: &str, words: &[(&str, T)]) -> Result<T, ImportError> {
+    pub(crate) fn one_of<T: Copy>(self, what: &str, words: &[(&str, T)]) -> Result<T, ImportError> {
         let text = self.text()?;
         let found = words.iter().find(|(word, _)| *word == text);
         found.map(|(_, meaning)| *meaning).ok_or_else(|| {
@@ -181,7 +181,7 @@ impl<'a> Field<'a> {
     }
 
     /// The field of a mapping that must have exactly one of `known`.
-    pub fn choice(self, known: &[&str]) -> Result<Self, ImportError> {
+    pub(crate) fn choice(self, known: &[&str]) -> Result<Self, ImportError> {
         self.only(known)?;
         let mut given = known.iter().filter_map(|name| self.get(name));
         match (given.next(), given.next()) {
@@ -233,7 +233,7 @@ impl<'a> Field<'a> {
         self.get(name).map_or(Ok(Vec::new()), Self::items)
     }
 
-    pub fn items(self) -> Result<Vec<Self>, ImportError> {
+    pub(crate) fn items(self) -> Result<Vec<Self>, ImportError> {
         match &self.node.value {
             Value::List(items) => Ok(items.iter().map(|node| Self { node, ..self }).collect()),
             _ => Err(self.mistyped("a list")),
@@ -241,7 +241,7 @@ impl<'a> Field<'a> {
     }
 
     /// The items of a list that must not be empty.
-    pub fn some_items(self) -> Result<Vec<Self>, ImportError> {
+    pub(crate) fn some_items(self) -> Result<Vec<Self>, ImportError> {
         let items = Some(self.items()?).filter(|items| !items.is_empty());
         items.ok_or_else(|| self.error(format!("{} needs at least one item", quoted(self.name))))
     }

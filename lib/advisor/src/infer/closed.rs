@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Takes the rules out of a proposal that would open something, and returns a note for each.
-pub fn keep_closed(zones: &mut [Zone], existing: &Existing<'_>) -> Vec<String> {
+pub(crate) fn keep_closed(zones: &mut [Zone], existing: &Existing<'_>) -> Vec<String> {
     let mut notes = Vec::new();
     for zone in zones {
         let withheld = if zone.known {

@@ -54,7 +54,7 @@ impl Running {
 }
 
 /// The containers that have a process in the root's /proc.
-pub fn running(root: &Root, describe: Describe<'_>) -> Vec<Running> {
+pub(crate) fn running(root: &Root, describe: Describe<'_>) -> Vec<Running> {
     let proc = Path::new("/proc");
     if ports::is_foreign(root) {
         return Vec::new();
@@ -186,7 +186,7 @@ impl Proposal {
 }
 
 /// Adds the containers' zones to those of the services.
-pub fn propose(
+pub(crate) fn propose(
     proposal: &mut Proposal,
     running: Vec<Running>,
     existing: Option<&Existing<'_>>,

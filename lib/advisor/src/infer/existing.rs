@@ -63,12 +63,12 @@ impl<'a> Existing<'a> {
     }
 
     /// The existing policy, compiled.
-    pub fn compiled(&self) -> &'a Compiled {
+    pub(crate) fn compiled(&self) -> &'a Compiled {
         self.policy
     }
 
     /// A zone that a workload selects.
-    pub fn selected(&self, scid: ScId) -> Known {
+    pub(crate) fn selected(&self, scid: ScId) -> Known {
         Known {
             name: self.policy.names().spell_context(scid.0),
             scid,
@@ -129,7 +129,7 @@ impl<'a> Existing<'a> {
     }
 
     /// Whether a workload names only some instances of a unit's template.
-    pub fn names_instances_of(&self, unit: &str) -> bool {
+    pub(crate) fn names_instances_of(&self, unit: &str) -> bool {
         self.rules().any(|rule| {
             let Body::Workload { selector, .. } = rule else {
                 return false;
@@ -140,7 +140,7 @@ impl<'a> Existing<'a> {
     }
 
     /// Whether a service's program has the label of a zone.
-    pub fn is_labelled(&self, service: &Service, zone: ScId) -> bool {
+    pub(crate) fn is_labelled(&self, service: &Service, zone: ScId) -> bool {
         (self.label_of)(&self.root.outer(&service.program)) == Some(zone)
     }
 
@@ -186,14 +186,14 @@ impl<'a> Existing<'a> {
     }
 
     /// Whether a context or a group has this name.
-    pub fn has_name(&self, name: &str) -> bool {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
         let model = self.policy.model();
         let (contexts, groups) = (model.contexts(), model.groups());
         contexts.iter().any(|it| it.name == name) || groups.iter().any(|it| it.name == name)
     }
 
     /// The first ScID from `scid` on that is neither declared nor delegated.
-    pub fn free_scid(&self, mut scid: u32) -> u32 {
+    pub(crate) fn free_scid(&self, mut scid: u32) -> u32 {
         let model = self.policy.model();
         let (contexts, parts) = (model.contexts(), model.parts());
         let declared = contexts.iter().map(|it| (it.scid.0, it.last.0));
@@ -209,7 +209,7 @@ impl<'a> Existing<'a> {
     }
 
     /// Whether a rule lists a port of a zone, for any client, or labels the port.
-    pub fn names_port(&self, zone: ScId, port: Port) -> bool {
+    pub(crate) fn names_port(&self, zone: ScId, port: Port) -> bool {
         let covers = |(first, last): &(u16, u16)| (*first..=*last).contains(&port.number);
         let connect = NetworkPermission::Connect.bit();
         self.rules().any(|rule| match rule {
@@ -273,7 +273,7 @@ impl<'a> Existing<'a> {
     }
 
     /// Whether a rule lists an AF_UNIX socket of a zone for any client, or allows or denies it to `default`.
-    pub fn covers_unix(&self, zone: ScId, path: &str) -> bool {
+    pub(crate) fn covers_unix(&self, zone: ScId, path: &str) -> bool {
         let lists = |rule: &Body| {
             matches!(rule, Body::Access(rule) if rule.traffic().unix().iter().any(|it| it == path)
                 && rule.to().zones.as_ref().is_some_and(|to| to.contains(zone)))

@@ -63,7 +63,6 @@ fn overlap(used: &FilePath, path: &FilePath) -> bool {
 
 /// The file rules of a [`Proposal`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct FileProposal {
     /// What each zone gets.
     pub additions: Vec<FileAddition>,
@@ -91,7 +90,7 @@ impl FileProposal {
 }
 
 /// What each service uses, by its unit.
-pub fn of_services(
+pub(crate) fn of_services(
     root: &Root,
     packages: &Packages,
     services: &[&Service],
@@ -166,7 +165,7 @@ pub fn of_services(
 
 /// Proposes the file rules. `needs` is by unit, or by a container's ID. `mode` is that of new zones, unless the
 /// existing policy confines them already.
-pub fn propose(
+pub(crate) fn propose(
     proposal: &Proposal,
     needs: &BTreeMap<String, Needs>,
     shared: &[SharedPath],

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The processes of services: the unit of each, and its directory in /proc.
-pub fn processes(root: &Root) -> Vec<(String, PathBuf)> {
+pub(crate) fn processes(root: &Root) -> Vec<(String, PathBuf)> {
     if ports::is_foreign(root) {
         return Vec::new();
     }
@@ -34,7 +34,7 @@ pub fn processes(root: &Root) -> Vec<(String, PathBuf)> {
         .collect()
 }
 
-pub fn file_path(path: &Path) -> Option<FilePath> {
+pub(crate) fn file_path(path: &Path) -> Option<FilePath> {
     FilePath::new(path.as_os_str().as_bytes()).ok()
 }
 
@@ -43,12 +43,12 @@ fn as_path(bytes: &[u8]) -> &Path {
 }
 
 /// Whether a path is among the kernel's own files, which most zones need no rule for.
-pub fn is_kernels(path: &FilePath) -> bool {
+pub(crate) fn is_kernels(path: &FilePath) -> bool {
     path.is_within("/dev") || path.is_within("/sys")
 }
 
 /// The host's path of a file that a service uses; `None` if the host has none, or if it needs no rule.
-pub fn on_host(root: &Root, path: &Path, service: &Service) -> Option<FilePath> {
+pub(crate) fn on_host(root: &Root, path: &Path, service: &Service) -> Option<FilePath> {
     let inner = path.strip_prefix("/").ok()?;
     let jail = service.settings.last("Service", "RootDirectory");
     let jail = jail.filter(|jail| !path.starts_with(jail)).unwrap_or("/");
@@ -59,7 +59,7 @@ pub fn on_host(root: &Root, path: &Path, service: &Service) -> Option<FilePath> 
 }
 
 /// The files that a process has open for writing.
-pub fn open_for_writing(root: &Root, process: &Path, service: &Service) -> Vec<FilePath> {
+pub(crate) fn open_for_writing(root: &Root, process: &Path, service: &Service) -> Vec<FilePath> {
     let written = |number: String| {
         let target = root.link(&process.join("fd").join(&number)).ok()??;
         let path = on_host(root, &target, service)?;
@@ -73,7 +73,7 @@ pub fn open_for_writing(root: &Root, process: &Path, service: &Service) -> Vec<F
 }
 
 /// The files that a process has mapped as code, also those that have been removed since.
-pub fn code(root: &Root, process: &Path) -> Vec<FilePath> {
+pub(crate) fn code(root: &Root, process: &Path) -> Vec<FilePath> {
     let maps = root
         .read(&process.join("maps"))
         .ok()
@@ -91,7 +91,7 @@ pub fn code(root: &Root, process: &Path) -> Vec<FilePath> {
 }
 
 /// The host's paths that a container's process has mounted, except those in its engine's storage.
-pub fn bind_mounts(root: &Root, process: &Path, id: &str) -> Needs {
+pub(crate) fn bind_mounts(root: &Root, process: &Path, id: &str) -> Needs {
     let table = |process: &Path| {
         root.read(&process.join("mountinfo"))
             .ok()

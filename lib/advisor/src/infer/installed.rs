@@ -25,7 +25,7 @@ const DIRECTORIES: [(&str, &str); 4] = [
 ];
 
 /// The settings whose words may name a PID file, a socket or a directory that a helper creates.
-pub const COMMANDS: &str =
+pub(crate) const COMMANDS: &str =
     "Environment ExecReload ExecStart ExecStartPost ExecStartPre ExecStop ExecStopPost";
 
 /// The endings of package names that mark the parts of one piece of software.
@@ -115,7 +115,7 @@ impl<'a> Installed<'a> {
     }
 
     /// The home directories that are directly in /home.
-    pub fn users_homes(&self) -> Vec<&str> {
+    pub(crate) fn users_homes(&self) -> Vec<&str> {
         let homes = self.passwd.lines().filter_map(|it| it.split(':').nth(5));
         let is_plain = |name: &str| !name.is_empty() && !name.contains(['/', '\\']);
         let homes = homes.filter(|it| it.strip_prefix("/home/").is_some_and(is_plain));
@@ -140,7 +140,7 @@ impl<'a> Installed<'a> {
     }
 
     /// Whether an entry of /var/lib, /run or the like is another package's.
-    pub fn is_foreign(&self, own: &FilePath, service: &Service) -> bool {
+    pub(crate) fn is_foreign(&self, own: &FilePath, service: &Service) -> bool {
         let kin = service.package.as_deref().map(family);
         self.owners
             .get(own)
@@ -228,7 +228,7 @@ fn role(path: &FilePath) -> FileRole {
 }
 
 /// The words of a list setting, without their quotes.
-pub fn words(service: &Service, setting: &str) -> Vec<String> {
+pub(crate) fn words(service: &Service, setting: &str) -> Vec<String> {
     let mut words = Vec::new();
     for value in service.settings.list("Service", setting) {
         let mut quote = None;
@@ -312,7 +312,7 @@ fn declared(service: &Service, instances: &[&str]) -> Vec<(FilePath, FileRole)> 
 
 /// The paths that a text with systemd's specifiers stands for. One that depends on the instance becomes the directory
 /// that all instances have in common, or if the system shares that, one path for each known instance.
-pub fn expanded(text: &str, service: &Service, instances: &[&str]) -> Vec<FilePath> {
+pub(crate) fn expanded(text: &str, service: &Service, instances: &[&str]) -> Vec<FilePath> {
     let prefix = stem(&service.unit);
     let full = if service.unit.contains('@') {
         format!("{prefix}@%i")

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 /// An installed package.
 #[derive(Debug)]
-pub struct Package {
+pub(crate) struct Package {
     /// The package's name, without a version.
     pub name: String,
     /// Whether the distribution requires the package on every system, as part of the operating system.

@@ -34,7 +34,7 @@ pub struct Port {
 
 impl Port {
     /// The TCP port with this number.
-    pub fn tcp(number: u16) -> Self {
+    pub(crate) fn tcp(number: u16) -> Self {
         Self {
             protocol: "tcp",
             number,
@@ -42,7 +42,7 @@ impl Port {
     }
 
     /// The UDP port with this number.
-    pub fn udp(number: u16) -> Self {
+    pub(crate) fn udp(number: u16) -> Self {
         Self {
             protocol: "udp",
             number,
@@ -50,7 +50,7 @@ impl Port {
     }
 
     /// The SCTP port with this number.
-    pub fn sctp(number: u16) -> Self {
+    pub(crate) fn sctp(number: u16) -> Self {
         Self {
             protocol: "sctp",
             number,
@@ -58,12 +58,12 @@ impl Port {
     }
 
     /// Whether this port is a TCP port.
-    pub fn is_tcp(self) -> bool {
+    pub(crate) fn is_tcp(self) -> bool {
         self.protocol == "tcp"
     }
 
     /// The port's IP protocol number.
-    pub fn ip_protocol(self) -> u8 {
+    pub(crate) fn ip_protocol(self) -> u8 {
         match self.protocol {
             "tcp" => TCP,
             "sctp" => SCTP,
@@ -85,12 +85,12 @@ pub struct Listeners {
 
 impl Listeners {
     /// Adds a port, which may be there already with another address.
-    pub fn add_port(&mut self, port: Port, loopback: bool) {
+    pub(crate) fn add_port(&mut self, port: Port, loopback: bool) {
         *self.ports.entry(port).or_insert(loopback) &= loopback;
     }
 
     /// Adds an AF_UNIX socket, unless a rule could not name it.
-    pub fn add_unix(&mut self, path: &str) {
+    pub(crate) fn add_unix(&mut self, path: &str) {
         let plain = |c: char| c.is_ascii_alphanumeric() || "/@._-+:".contains(c);
         let name = path.strip_suffix("/*").unwrap_or(path);
         if is_socket_path(path) && name.chars().all(plain) {
@@ -111,12 +111,12 @@ impl Listeners {
 }
 
 /// Whether the root directory belongs to another system, but its /proc shows this machine's processes and network.
-pub fn is_foreign(root: &Root) -> bool {
+pub(crate) fn is_foreign(root: &Root) -> bool {
     root.path() != Path::new("/") && root.is_procfs(Path::new("/proc"))
 }
 
 /// What each running unit listens on. A template has the sockets of all its instances.
-pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
+pub(crate) fn listening(root: &Root) -> BTreeMap<String, Listeners> {
     let mut units: BTreeMap<String, Listeners> = BTreeMap::new();
     let proc = Path::new("/proc");
     if is_foreign(root) {
@@ -156,7 +156,7 @@ pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
 }
 
 /// The inodes of a process's sockets.
-pub fn socket_inodes(root: &Root, process: &Path) -> Vec<u64> {
+pub(crate) fn socket_inodes(root: &Root, process: &Path) -> Vec<u64> {
     let descriptors = process.join("fd");
     let inode = |descriptor| {
         let target = root.link(&descriptors.join(descriptor)).ok()??;
@@ -242,7 +242,7 @@ fn stable_name(root: &Root, process: &Path, name: &Path) -> Option<String> {
 }
 
 /// Whether an address is a loopback address, also in IPv4-mapped form.
-pub fn is_loopback(address: IpAddr) -> bool {
+pub(crate) fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }
 
@@ -262,7 +262,7 @@ fn ephemeral(root: &Root, proc: &Path) -> RangeInclusive<u16> {
 }
 
 /// The service that a process belongs to, according to its cgroup.
-pub fn unit_of(root: &Root, process: &Path) -> Option<String> {
+pub(crate) fn unit_of(root: &Root, process: &Path) -> Option<String> {
     let text = root.read(&process.join("cgroup")).ok().flatten()?;
     let ProcessCGroups(groups) = ProcessCGroups::from_read(text.as_bytes()).ok()?;
     groups.iter().find_map(|group| {
@@ -281,13 +281,13 @@ pub fn unit_of(root: &Root, process: &Path) -> Option<String> {
 }
 
 /// The unit file of the service that this process runs in, if the root is the running system's.
-pub fn own_unit(root: &Root) -> Option<String> {
+pub(crate) fn own_unit(root: &Root) -> Option<String> {
     let unit = unit_of(root, Path::new("/proc/self")).filter(|_| !is_foreign(root));
     unit.map(|it| template(&it))
 }
 
 /// The unit file of an instance: `a@b.service` is made from `a@.service`.
-pub fn template(unit: &str) -> String {
+pub(crate) fn template(unit: &str) -> String {
     match (unit.split_once('@'), unit.rsplit_once('.')) {
         (Some((name, _)), Some((_, kind))) => format!("{name}@.{kind}"),
         _ => unit.to_owned(),

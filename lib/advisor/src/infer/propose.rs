@@ -22,7 +22,7 @@ use crate::system_units::stem;
 const MAX_NAME: usize = 40;
 
 /// Why a template stays in `default`, although some of its instances have zones.
-pub const OTHER_INSTANCES: &str =
+pub(crate) const OTHER_INSTANCES: &str =
     "the policy selects its instances one by one; name each further one with --unit";
 
 /// The result of the inference.
@@ -103,7 +103,7 @@ pub struct Allow {
 type Group<'s> = (Option<Known>, Vec<&'s Service>);
 
 /// Proposes the zones. `running` has what each unit listens on now.
-pub fn propose(
+pub(crate) fn propose(
     services: &[&Service],
     running: &BTreeMap<String, Listeners>,
     existing: Option<&Existing<'_>>,
@@ -207,7 +207,7 @@ pub fn propose(
 }
 
 /// A zone without rules.
-pub fn zone(scid: ScId, name: String, services: &[&Service]) -> Zone {
+pub(crate) fn zone(scid: ScId, name: String, services: &[&Service]) -> Zone {
     let packages = services.iter().filter_map(|it| it.package.clone());
     let first = services.first();
     Zone {
@@ -262,7 +262,7 @@ fn description(service: &Service) -> String {
 }
 
 /// Finds the ports and sockets of a zone of the existing policy that no rule mentions. Their rules become notes.
-pub fn extend_known(
+pub(crate) fn extend_known(
     zone: &mut Zone,
     known: Known,
     mut listeners: Listeners,
@@ -295,7 +295,7 @@ pub fn extend_known(
 }
 
 /// The rules that let clients reach a zone: `default` everywhere, and `outside` where it listens on more than loopback.
-pub fn inbound(
+pub(crate) fn inbound(
     zone: &str,
     listeners: Listeners,
     wanted: impl Fn(ScId, Port) -> bool,
@@ -324,7 +324,7 @@ pub fn inbound(
 }
 
 /// How a `<workload>` names a unit file: a template stands for all its instances.
-pub fn selector(unit: &str) -> String {
+pub(crate) fn selector(unit: &str) -> String {
     unit.replace("@.", "@*.")
 }
 

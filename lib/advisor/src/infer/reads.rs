@@ -112,7 +112,7 @@ fn real(scan: &FileScan, path: &FilePath) -> Option<std::path::PathBuf> {
 }
 
 /// Whether a strict zone needs a rule to read everything at or below a path.
-pub fn needs_rule(scan: &FileScan, path: &FilePath) -> bool {
+pub(crate) fn needs_rule(scan: &FileScan, path: &FilePath) -> bool {
     let Some(top) = real(scan, path) else {
         return false;
     };

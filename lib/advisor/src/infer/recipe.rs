@@ -177,7 +177,7 @@ impl Match {
     }
 
     /// The programs that enter the zone wherever root starts them.
-    pub fn daemons(&self) -> impl Iterator<Item = &'static str> + use<> {
+    pub(crate) fn daemons(&self) -> impl Iterator<Item = &'static str> + use<> {
         let workloads = self.recipe.workloads.iter();
         workloads.filter_map(|(unit, path)| unit.is_empty().then_some(path.as_str()))
     }

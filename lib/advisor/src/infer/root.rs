@@ -50,7 +50,7 @@ impl Root {
     }
 
     /// Converts a path inside the root to a path on this system.
-    pub fn outer(&self, path: &Path) -> PathBuf {
+    pub(crate) fn outer(&self, path: &Path) -> PathBuf {
         self.path.join(path.strip_prefix("/").unwrap_or(path))
     }
 
@@ -135,7 +135,7 @@ impl Root {
     }
 
     /// Whether a directory is on a procfs, which shows this machine's processes whichever root it is mounted in.
-    pub fn is_procfs(&self, path: &Path) -> bool {
+    pub(crate) fn is_procfs(&self, path: &Path) -> bool {
         let directory = self.open_at(path, OFlags::PATH | OFlags::DIRECTORY);
         let Ok(Some(directory)) = directory else {
             return false;
@@ -164,7 +164,7 @@ impl Root {
     }
 
     /// Resolves the links in a path, and returns the result as a path inside the root; `None` if the file is missing.
-    pub fn real(&self, path: &Path) -> Result<Option<PathBuf>, InferError> {
+    pub(crate) fn real(&self, path: &Path) -> Result<Option<PathBuf>, InferError> {
         let Some(file) = self.open_at(path, OFlags::PATH)? else {
             return Ok(None);
         };

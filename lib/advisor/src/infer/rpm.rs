@@ -35,7 +35,7 @@ const PROTECTED: [&str; 2] = ["/etc/dnf/protected.d", "/etc/yum/protected.d"];
 const LINES: &str = "[%{=NAME}\\t%{FILENAMES}\\n]";
 
 /// All packages that have files; none if there is no database.
-pub fn packages(root: &Root) -> Result<Option<Vec<Package>>, InferError> {
+pub(crate) fn packages(root: &Root) -> Result<Option<Vec<Package>>, InferError> {
     let scratch = scratch()?;
     let Some(database) = copied(root, scratch.path())? else {
         return Ok(None);

@@ -41,7 +41,7 @@ fn addresses(columns: &[&str]) -> Vec<IpAddr> {
 
 /// The listening sockets by inode, each with whether it is bound to loopback. The range of ephemeral ports does not
 /// matter, because those of the mobile networks, such as 36412 and 38412, are within it.
-pub fn listeners(root: &Root, proc: &Path) -> Vec<(u64, (Port, bool))> {
+pub(crate) fn listeners(root: &Root, proc: &Path) -> Vec<(u64, (Port, bool))> {
     rows(root, &proc.join("net/sctp/eps"), |row| {
         let [_, _, _, state, _, port, _, inode, bound @ ..] = row else {
             return None;

@@ -58,7 +58,7 @@ impl Kind {
 }
 
 /// A name server, which may run on another node.
-pub fn name_server() -> Container {
+pub(crate) fn name_server() -> Container {
     let mut container = Container::default();
     "kube-system".clone_into(&mut container.names.namespace);
     container.labels = [(DNS_LABEL.0.to_owned(), DNS_LABEL.1.to_owned())].into();
@@ -66,7 +66,7 @@ pub fn name_server() -> Container {
 }
 
 /// The selector of a system pod's zone; `None` for any other container.
-pub fn workload(container: &Container) -> Option<Workload> {
+pub(crate) fn workload(container: &Container) -> Option<Workload> {
     let mut selected = name_server();
     match Kind::of(container)? {
         Kind::Tenant => return None,
@@ -83,7 +83,7 @@ pub fn workload(container: &Container) -> Option<Workload> {
 }
 
 /// The permissions for a system pod's process that has these effective capabilities.
-pub fn permissions(capabilities: u64) -> impl Iterator<Item = &'static str> {
+pub(crate) fn permissions(capabilities: u64) -> impl Iterator<Item = &'static str> {
     let has = move |it: &&(u32, SystemPermission)| capabilities >> it.0 & 1 == 1;
     let is_privileged = CAPABILITIES.iter().all(|it| has(&it));
     let needed = CAPABILITIES.iter().take(if is_privileged { 2 } else { 4 });

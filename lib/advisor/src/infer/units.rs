@@ -70,11 +70,11 @@ const ONE_SHOT: &str = "it is a one-shot service; name it with --unit to give it
 const UMBRELLA: &str = "it is a one-shot service that only starts the instances of its template";
 
 /// Why a login service, a guest agent or a configuration agent stays in `default`.
-pub const LOGIN: &str =
+pub(crate) const LOGIN: &str =
     "it is a login service or an agent: administrators' commands would inherit its zone";
 
 /// Why the unit that runs the inference stays in `default`.
-pub const OWN_UNIT: &str =
+pub(crate) const OWN_UNIT: &str =
     "this command runs in it, and so would the commands that apply the policy";
 
 /// A unit file's settings, in order, as (section, name, value).
@@ -183,24 +183,24 @@ pub struct Service {
 
 impl Service {
     /// Whether neither a package nor a recipe says what kind of service it is.
-    pub fn is_unknown(&self) -> bool {
+    pub(crate) fn is_unknown(&self) -> bool {
         self.package.is_none() && self.recipe.is_none()
     }
 }
 
 /// A service's name with its suffix.
-pub fn full_name(name: &str) -> String {
+pub(crate) fn full_name(name: &str) -> String {
     format!("{}.service", name.trim_end_matches(".service"))
 }
 
 /// The instance in the name of a service: `b` of `a@b.service`. A template and a pattern have none.
-pub fn instance_of(unit: &str) -> Option<&str> {
+pub(crate) fn instance_of(unit: &str) -> Option<&str> {
     let (_, instance) = unit.strip_suffix(".service")?.split_once('@')?;
     (!instance.is_empty() && !instance.contains(['*', '/'])).then_some(instance)
 }
 
 /// Whether a name, with or without its suffix, is that of a service. The name of a template covers its instances.
-pub fn is_called(unit: &str, name: &str) -> bool {
+pub(crate) fn is_called(unit: &str, name: &str) -> bool {
     let name = full_name(name).replace("@*.", "@.");
     // `postgresql.service` only starts the instances of `postgresql@.service`.
     name == unit || name == template(unit) || name == full_name(stem(unit))
@@ -283,7 +283,7 @@ pub fn services(
 }
 
 /// The names of the units that the administrator has enabled, which include the instances of templates.
-pub fn enabled(root: &Root) -> Result<Vec<String>, InferError> {
+pub(crate) fn enabled(root: &Root) -> Result<Vec<String>, InferError> {
     let (directory, mut units) = (Path::new(DIRECTORIES[0]), Vec::new());
     for name in root.names(directory)? {
         if name.ends_with(".wants") || name.ends_with(".requires") {

@@ -18,7 +18,7 @@ use crate::event::{
 };
 
 /// The maximum number of flows of unknown direction that the learner keeps until it has read all events.
-pub const MAX_FLOWS: usize = 50_000;
+pub(crate) const MAX_FLOWS: usize = 50_000;
 
 /// A zone's ScID, with an address if the peer is outside.
 type Peer = (u32, String);
@@ -68,11 +68,11 @@ pub struct Flow {
 
 /// Flows whose direction is not known yet. The key is the service (assuming a request), the source port, and the nodes.
 #[derive(Default)]
-pub struct Exchanges(BTreeMap<(Service, u32, [u32; 2]), Flow>);
+pub(crate) struct Exchanges(BTreeMap<(Service, u32, [u32; 2]), Flow>);
 
 impl Exchanges {
     /// Whether only other events can show if this event's packet is a request or a reply.
-    pub fn is_ambiguous(event: &Denial) -> bool {
+    pub(crate) fn is_ambiguous(event: &Denial) -> bool {
         let has_ports = event.source_port != 0 && event.target_port != 0;
         event.class == "network"
             && event.permission != "multicast"
@@ -82,7 +82,7 @@ impl Exchanges {
     }
 
     /// Keeps an event until the direction of its flow is known; returns false if too many flows are kept already.
-    pub fn keep(&mut self, event: &Denial) -> bool {
+    pub(crate) fn keep(&mut self, event: &Denial) -> bool {
         let [service, _] = Service::of(event);
         let key = (service, event.source_port, [event.ssnid, event.tsnid]);
         let number = self.0.len();
@@ -103,7 +103,7 @@ impl Exchanges {
     /// The flows with their directions. Of two opposite flows, the request is the one that a process was seen to
     /// open, or else the one to the port that more ephemeral ports use, or else the earlier one. Time comes last
     /// because the two events may be from different clocks.
-    pub fn settle(self) -> Vec<Flow> {
+    pub(crate) fn settle(self) -> Vec<Flow> {
         let mut clients: BTreeMap<Service, usize> = BTreeMap::new();
         for (service, port, _) in self.0.keys() {
             *clients.entry(service.clone()).or_default() += usize::from(*port >= FIRST_EPHEMERAL);

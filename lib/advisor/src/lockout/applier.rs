@@ -30,7 +30,6 @@ struct Ancestor {
 
 /// What a policy would do to the process that applies it.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Effect {
     /// `confines-applier` or `strands-applier`.
     pub code: &'static str,

@@ -11,7 +11,6 @@ use dsp_schema::{Names, Policy, policy::Body};
 
 /// What becomes of a zone whose processes would be stranded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fate {
     /// The new policy has neither the zone nor its ScID.
     Removed,

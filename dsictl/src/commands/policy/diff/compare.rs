@@ -304,7 +304,6 @@ pub fn differs(before: &NamedPolicy, after: &NamedPolicy) -> DiffReport {
     compare(&pair, &found)
 }
 
-#[deny(clippy::wildcard_enum_match_arm)]
 pub fn compare(pair: &Pair<'_>, found: &PolicyDifference) -> DiffReport {
     let (words, decisions) = (&pair.words(), found.decisions());
     let nodes = Nodes::from_iter(container_changes(&pair.before.policy, &pair.after.policy));
@@ -336,7 +335,6 @@ pub fn compare(pair: &Pair<'_>, found: &PolicyDifference) -> DiffReport {
             }
             PolicyChange::FileMode(mode) => files::add_mode(pair, words, report, mode),
             PolicyChange::File(change) => files::add(pair, words, report, change),
-            _ => unreachable!("the lint above finds a change without an arm"),
         }
     }
     report

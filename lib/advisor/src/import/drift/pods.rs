@@ -23,7 +23,6 @@ use crate::{
 
 /// A container that a node reports.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct RunningContainer<'a> {
     container: &'a v1::Container,
     zone: ScId,
@@ -43,7 +42,6 @@ impl<'a> RunningContainer<'a> {
 
 /// The result of comparing the input's pods with the nodes' containers.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct PodCheck {
     moved: BTreeSet<MovedPod>,
     /// The number of the input's running pods that a node has reported.

@@ -88,7 +88,7 @@ impl<'a> Catalog<'a> {
         Ok(Self { tiers, sets })
     }
 
-    pub fn built_in(&self, name: &str) -> Tier {
+    pub(crate) fn built_in(&self, name: &str) -> Tier {
         Tier {
             order: self.tiers[name].0,
             name: name.into(),

@@ -41,7 +41,7 @@ pub(super) enum Test<'a> {
 }
 
 impl Test<'_> {
-    pub fn accepts(&self, value: Option<&str>) -> bool {
+    pub(crate) fn accepts(&self, value: Option<&str>) -> bool {
         value.is_some_and(|value| match self {
             Self::Has => true,
             Self::In(values) => values.contains(value),
