@@ -124,8 +124,8 @@ impl NameCache {
         let Some(document) = bundle.as_ref().and_then(crate::load_policy::model) else {
             return Ok(Names::default());
         };
-        for rule in document.rules() {
-            if let Body::Container { zone, .. } = rule.body() {
+        for rule in &document.rules {
+            if let Body::Container { zone, .. } = &rule.body {
                 self.container_zones.insert((version, zone.0));
             }
         }

@@ -99,8 +99,8 @@ pub fn run(command: BootCommand, profile: &Path, output: &Output) -> Result<(), 
 
 /// Compiles a boot policy.
 pub(super) fn image(file: &Path, document: &Policy, cluster: Uuid) -> Result<Vec<u8>, Failure> {
-    if let Some(rule) = document.rules().iter().find(|it| it.is_limited()) {
-        let (file, rule) = (file.to_owned(), document.names().explain_rule(rule.id()));
+    if let Some(rule) = document.rules.iter().find(|it| it.is_limited()) {
+        let (file, rule) = (file.to_owned(), document.names().explain_rule(rule.id));
         return Err(Failure::NodesAtBoot { file, rule });
     }
     document
@@ -138,14 +138,14 @@ pub(super) fn sign(
         directory: directory.display().to_string(),
         cluster: cluster.to_string(),
         mode: mode_name(document),
-        rules: document.rules().len(),
+        rules: document.rules.len(),
         signed: signed.into_iter().map(str::to_owned).collect(),
         needed: signers.needed(),
-        open: document.default_allow()
+        open: document.default_allow
             || mode_name(document) != "enforcing"
-            || document.rules().iter().any(|it| {
+            || document.rules.iter().any(|it| {
                 matches!(
-                    it.body(),
+                    &it.body,
                     Body::Zone {
                         mode: Some(dsi_engine::Mode::Permissive),
                         ..

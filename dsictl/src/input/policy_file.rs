@@ -106,5 +106,5 @@ pub fn image(
 
 /// The name of a policy's mode.
 pub fn mode_name(document: &Policy) -> String {
-    document.mode().name().to_owned()
+    document.mode.name().to_owned()
 }

@@ -52,7 +52,7 @@ impl ScidArgument {
             (Self::Name(name), Some(file)) => {
                 let document = policy_file::parse_file(file)?;
                 document
-                    .contexts()
+                    .contexts
                     .iter()
                     .find(|context| context.name == *name && context.scid == context.last)
                     .map(|context| context.scid)
@@ -60,7 +60,7 @@ impl ScidArgument {
                         name: name.clone(),
                         policy: file.to_owned(),
                         known: document
-                            .contexts()
+                            .contexts
                             .iter()
                             .filter(|context| context.scid == context.last)
                             .map(|context| context.name.clone())

@@ -114,7 +114,7 @@ pub fn stages(
             Image::validate(&compiled).map(|image| image.meta().rules())
         })?
         .map_err(|error| Failure::Image(error.to_string()))?;
-        if rules as usize != policy.rules().len() {
+        if rules as usize != policy.rules.len() {
             return Err(Failure::Image(format!(
                 "it has {rules} rules, which differs from the document"
             )));

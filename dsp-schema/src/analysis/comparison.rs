@@ -67,11 +67,6 @@ impl PolicyDifference {
         self.changes.extend(changes);
     }
 
-    /// The differences, in the order of their kinds.
-    pub fn changes(&self) -> &[PolicyChange] {
-        &self.changes
-    }
-
     /// Those that are a [`PolicyChange::Decision`].
     pub fn decisions(&self) -> Vec<Change> {
         let decisions = self.changes.iter().filter_map(|it| match it {
@@ -79,12 +74,6 @@ impl PolicyDifference {
             _ => None,
         });
         decisions.collect()
-    }
-
-    /// Whether the comparison has stopped early, so that more may differ than is listed. Rules that cross each other make
-    /// a number of cases that is quadratic in the size of the documents.
-    pub const fn is_incomplete(&self) -> bool {
-        self.incomplete
     }
 }
 

@@ -153,7 +153,7 @@ impl<'n> Describer<'n> {
     }
 
     /// Formats a node.
-    pub fn node(&self, snid: u32) -> String {
+    pub(crate) fn node(&self, snid: u32) -> String {
         let name = self.names.node(snid);
         match name.or_else(|| self.before.and_then(|names| names.node(snid))) {
             Some(name) => name.to_owned(),

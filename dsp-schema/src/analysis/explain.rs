@@ -21,7 +21,7 @@ impl Compiled {
         };
         let name = match &rule.body {
             Body::Zone { zone, .. } => self.names.context(zone.0),
-            _ => rule.xml_id(),
+            _ => rule.xml_id.as_deref(),
         };
         let part = self
             .model

@@ -30,23 +30,6 @@ pub struct Query {
     pub within: Within,
 }
 
-impl Query {
-    /// What is asked.
-    pub const fn topic(&self) -> &Topic {
-        &self.topic
-    }
-
-    /// The phase, time and process that the question is limited to.
-    pub const fn when(&self) -> &When {
-        &self.when
-    }
-
-    /// The sets, host and node that the question is limited to.
-    pub const fn within(&self) -> &Within {
-        &self.within
-    }
-}
-
 /// A line of a file of expectations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpectedAnswer {
@@ -58,26 +41,4 @@ pub struct ExpectedAnswer {
     pub allowed: bool,
     /// The question.
     pub query: Query,
-}
-
-impl ExpectedAnswer {
-    /// The line number.
-    pub const fn line(&self) -> usize {
-        self.line
-    }
-
-    /// The line as it was written, without comments.
-    pub fn text(&self) -> &str {
-        &self.text
-    }
-
-    /// Whether the access is expected to be allowed.
-    pub const fn is_allowed(&self) -> bool {
-        self.allowed
-    }
-
-    /// The question.
-    pub const fn query(&self) -> &Query {
-        &self.query
-    }
 }

@@ -146,11 +146,6 @@ pub struct When {
 }
 
 impl When {
-    /// Whether no phase, time or process is given.
-    pub fn is_any(&self) -> bool {
-        *self == Self::default()
-    }
-
     pub(super) fn within(&self, mut space: Space) -> Space {
         if let Some(phase) = self.phase {
             space.0[PHASE] = Set::one(u128::from(phase.number()));

@@ -21,7 +21,7 @@ impl Set {
     }
 
     /// The numbers of ranges in any order, which may overlap.
-    pub fn of(mut ranges: Vec<(u128, u128)>) -> Self {
+    pub(crate) fn of(mut ranges: Vec<(u128, u128)>) -> Self {
         ranges.retain(|(first, last)| first <= last);
         ranges.sort_unstable();
         let mut whole: Vec<(u128, u128)> = Vec::with_capacity(ranges.len().min(1));
@@ -48,13 +48,13 @@ impl Set {
     }
 
     /// The number of members, or `u128::MAX` if there are more.
-    pub fn count(&self) -> u128 {
+    pub(crate) fn count(&self) -> u128 {
         let len = |(first, last): &(u128, u128)| (last - first).saturating_add(1);
         self.0.iter().map(len).fold(0, u128::saturating_add)
     }
 
     /// The lowest number.
-    pub fn first(&self) -> Option<u128> {
+    pub(crate) fn first(&self) -> Option<u128> {
         self.0.first().map(|(first, _)| *first)
     }
 

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl Compiled {
     /// Looks up a program's path among those that this policy's workloads name, for use in a question.
-    pub fn program(&self, path: &str) -> Program {
+    pub(crate) fn program(&self, path: &str) -> Program {
         let mut paths = self.workloads.0.keys();
         paths
             .position(|named| named == path)

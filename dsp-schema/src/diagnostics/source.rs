@@ -83,12 +83,12 @@ impl Source {
     }
 
     /// The name that errors show: usually that of the main document's file.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.files.first().map_or("", |(name, ..)| name)
     }
 
     /// The name of the file that a byte offset is in.
-    pub fn file(&self, offset: usize) -> &str {
+    pub(crate) fn file(&self, offset: usize) -> &str {
         self.file_at(offset).0
     }
 

@@ -33,29 +33,9 @@ pub struct Access {
 }
 
 impl Access {
-    /// Whether the rule is an `<allow>`; otherwise it is a `<deny>`.
-    pub const fn is_allow(&self) -> bool {
-        self.allow
-    }
-
-    /// The clients.
-    pub const fn from(&self) -> &Peers {
-        &self.from
-    }
-
-    /// The servers.
-    pub const fn to(&self) -> &Peers {
-        &self.to
-    }
-
     /// Whether the rule covers only the addresses of some host names.
     pub const fn has_names(&self) -> bool {
         !self.names.is_empty()
-    }
-
-    /// The protocols, ports and sockets.
-    pub const fn traffic(&self) -> &Traffic {
-        &self.traffic
     }
 }
 
@@ -104,31 +84,6 @@ impl Traffic {
     /// Whether the rule names no service, and so covers all TCP, UDP and ping.
     pub(crate) fn is_all(&self) -> bool {
         *self == Self::default()
-    }
-
-    /// Ranges of the server's TCP ports, neither overlapping nor adjacent.
-    pub fn tcp(&self) -> &[PortRange] {
-        &self.tcp
-    }
-
-    /// The same for UDP.
-    pub fn udp(&self) -> &[PortRange] {
-        &self.udp
-    }
-
-    /// The same for SCTP.
-    pub fn sctp(&self) -> &[PortRange] {
-        &self.sctp
-    }
-
-    /// Names of AF_UNIX sockets, with `/var/run/` spelled `/run/`.
-    pub fn unix(&self) -> &[String] {
-        &self.unix
-    }
-
-    /// The numbers of other IP protocols.
-    pub const fn protocols(&self) -> &BTreeSet<u8> {
-        &self.protocols
     }
 }
 

@@ -23,18 +23,6 @@ pub struct Part {
     pub span: Range<usize>,
 }
 
-impl Part {
-    /// The file's `href` in the `<include>`.
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
-    /// The part's own zones, which no other part has.
-    pub const fn zones(&self) -> &Zones {
-        &self.zones
-    }
-}
-
 /// The processes and containers that an `<include>` delegates to its part.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delegated {
@@ -72,7 +60,7 @@ pub struct Context {
 
 impl Context {
     /// The zones that the context declares.
-    pub fn zones(&self) -> Zones {
+    pub(crate) fn zones(&self) -> Zones {
         Zones::of(vec![(self.scid.0, self.last.0)])
     }
 }

@@ -54,7 +54,7 @@ pub enum PathError {
 
 impl PathError {
     /// How to fix it.
-    pub const fn help(self) -> &'static str {
+    pub(crate) const fn help(self) -> &'static str {
         match self {
             Self::Relative => {
                 "begin it with /; if the path has a space or a comma, write \\x20 or \\x2c"

@@ -172,7 +172,7 @@ impl Zones {
     }
 
     /// Whether the set contains all zones of `others`.
-    pub fn covers(&self, others: &Self) -> bool {
+    pub(crate) fn covers(&self, others: &Self) -> bool {
         self.0.covers(&others.0)
     }
 
@@ -278,12 +278,12 @@ impl Nodes {
     }
 
     /// Whether a rule with this set applies to a node.
-    pub fn contains(&self, snid: SnId) -> bool {
+    pub(crate) fn contains(&self, snid: SnId) -> bool {
         self.is_any() || self.0.contains(snid.get())
     }
 
     /// Whether a rule with this set applies to every node that `others` covers.
-    pub fn covers(&self, others: &Self) -> bool {
+    pub(crate) fn covers(&self, others: &Self) -> bool {
         self.is_any() || (!others.is_any() && self.0.covers(&others.0))
     }
 
@@ -300,12 +300,12 @@ impl Nodes {
     }
 
     /// The number of image entries that the set needs, at least one.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.0.count().max(1)
     }
 
     /// The only node, if there is exactly one.
-    pub fn only(&self) -> Option<SnId> {
+    pub(crate) fn only(&self) -> Option<SnId> {
         match self.runs() {
             [(first, last)] if first == last => SnId::node(*first),
             _ => None,

@@ -61,31 +61,6 @@ impl Permission {
         }
     }
 
-    /// What the permissions are about.
-    pub const fn class(&self) -> Class {
-        self.class
-    }
-
-    /// The zones and their nodes. The target of a system permission is the machine, ScID 0.
-    pub const fn ends(&self) -> &Ends {
-        &self.ends
-    }
-
-    /// The addresses outside that a network permission is limited to; empty for any.
-    pub fn networks(&self) -> &[Network] {
-        &self.networks
-    }
-
-    /// The target's ports that a network permission is limited to; empty for any.
-    pub fn ports(&self) -> &[PortRange] {
-        &self.ports
-    }
-
-    /// The granted and denied permissions.
-    pub const fn permissions(&self) -> Permissions {
-        self.permissions
-    }
-
     /// Whether the rule is limited to some addresses or ports.
     pub(crate) fn is_placed(&self) -> bool {
         !self.networks.is_empty() || !self.ports.is_empty()

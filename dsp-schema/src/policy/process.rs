@@ -22,7 +22,7 @@ impl ProcessFilter {
     };
 
     /// Whether the condition matches every process.
-    pub fn is_any(&self) -> bool {
+    pub(crate) fn is_any(&self) -> bool {
         *self == Self::ANY
     }
 }

@@ -58,42 +58,6 @@ impl Rule {
         }
     }
 
-    /// The rule's position in [`Policy::rules`](super::Policy::rules), from 1. Decisions and the audit refer to the rule
-    /// by it.
-    pub const fn id(&self) -> u32 {
-        self.id
-    }
-
-    /// The file that contains the rule: 0 is the main document, and 1 the first part.
-    pub const fn part(&self) -> usize {
-        self.part
-    }
-
-    /// The rule's `id` attribute.
-    pub fn xml_id(&self) -> Option<&str> {
-        self.xml_id.as_deref()
-    }
-
-    /// The line of the rule's start tag.
-    pub const fn line(&self) -> usize {
-        self.line
-    }
-
-    /// When the rule applies, and whether it is enforced.
-    pub const fn condition(&self) -> Condition {
-        self.condition
-    }
-
-    /// Whether the rule's zones must use the tunnel between nodes. Only a grant between zones can require that.
-    pub const fn is_encrypted(&self) -> bool {
-        self.encrypted
-    }
-
-    /// The rule's kind and values.
-    pub const fn body(&self) -> &Body {
-        &self.body
-    }
-
     /// Whether the rule is a `<workload>`, an `<allow>` or a `<deny>` that names nodes.
     pub fn is_limited(&self) -> bool {
         self.node_limits().next().is_some()

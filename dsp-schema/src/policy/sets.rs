@@ -22,7 +22,7 @@ pub struct Sets {
 
 impl Sets {
     /// Whether the policy declares no set.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.addresses.is_empty() && self.ports.is_empty()
     }
 }

@@ -97,40 +97,10 @@ impl Policy {
         }
     }
 
-    /// The author's label for this version of the policy.
-    pub fn version_label(&self) -> Option<&str> {
-        self.version_label.as_deref()
-    }
-
-    /// The defaults with which the text was read.
-    pub const fn defaults(&self) -> Defaults {
-        self.defaults
-    }
-
-    /// Permissive or enforcing.
-    pub const fn mode(&self) -> Mode {
-        self.mode
-    }
-
-    /// Whether an access that no rule covers is allowed.
-    pub const fn default_allow(&self) -> bool {
-        self.default_allow
-    }
-
-    /// Whether the policy has `copied_key="quarantine"`.
-    pub const fn quarantines(&self) -> bool {
-        self.quarantine
-    }
-
     /// The built-in zone for containers that no workload selects, if the policy has it.
     pub fn unselected_zone(&self) -> Option<ScId> {
         let mut contexts = self.contexts.iter();
         Some(contexts.find(|context| context.name == UNSELECTED)?.scid)
-    }
-
-    /// The zones that the policy declares, by `<context>` or by `<zone>`, and the [built-in one](Self::unselected_zone).
-    pub fn contexts(&self) -> &[Context] {
-        &self.contexts
     }
 
     /// The declared zones that have a name of their own, by ScID. Zones that are declared as a range of ScIDs have no names.
@@ -142,31 +112,6 @@ impl Policy {
         let mut zones: Vec<_> = single.map(|it| (it.scid.0, it.name.clone())).collect();
         zones.sort_unstable();
         zones
-    }
-
-    /// The groups of zones.
-    pub fn groups(&self) -> &[Group<Zones>] {
-        &self.groups
-    }
-
-    /// The nodes that the policy declares.
-    pub fn nodes(&self) -> &[Node] {
-        &self.nodes
-    }
-
-    /// The included files, which other operators write.
-    pub fn parts(&self) -> &[Part] {
-        &self.parts
-    }
-
-    /// SHA-256 of the XML. For several files, that of the output of [`files::pack`](crate::input::files::pack).
-    pub const fn source_sha256(&self) -> &[u8; 32] {
-        &self.source_sha256
-    }
-
-    /// The rules in document order, except that all `<files>`, and each `<program>` with a path, come last.
-    pub fn rules(&self) -> &[Rule] {
-        &self.rules
     }
 
     /// The rule with this number.
@@ -231,11 +176,6 @@ impl Policy {
         lists.flatten()
     }
 
-    /// The attribute `files` of `<DSP>`.
-    pub const fn file_mode(&self) -> Option<FileMode> {
-        self.file_mode
-    }
-
     /// The value of `files` for the zones that have none of their own.
     pub(crate) fn general_file_mode(&self) -> FileMode {
         self.file_mode.unwrap_or(self.defaults.file_mode())
@@ -245,10 +185,5 @@ impl Policy {
     pub fn file_mode_of(&self, zone: ScId) -> FileMode {
         let own = self.file_modes.get(&zone).copied();
         own.unwrap_or(self.general_file_mode())
-    }
-
-    /// The attribute `files` of each `<zone>` that has it.
-    pub const fn file_modes(&self) -> &BTreeMap<ScId, FileMode> {
-        &self.file_modes
     }
 }

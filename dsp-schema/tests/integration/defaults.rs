@@ -43,7 +43,7 @@ fn a_stored_text_is_read_with_the_defaults_of_its_image() {
     for defaults in [Defaults::Former, Defaults::Safe] {
         let image = compiled(&source, defaults).image().to_vec();
         let stored = Policy::parse_stored(NAME, source.as_bytes(), &image).unwrap();
-        assert_eq!(stored.defaults(), defaults);
+        assert_eq!(stored.defaults, defaults);
         assert!(Compiled::of_signed(stored, image).is_ok());
     }
     let image = compiled(&source, Defaults::Former).image().to_vec();

@@ -75,7 +75,7 @@ impl Container {
 
     /// The selector that decides the container's zone, if that selector is a catch-all such as `image="*"`.
     pub(crate) fn catch_all<'a>(&self, policy: &'a Compiled) -> Option<Selector<'a>> {
-        let selectors = (policy.model().rules().iter()).filter_map(|rule| match rule.body() {
+        let selectors = (policy.model().rules.iter()).filter_map(|rule| match &rule.body {
             Body::Container { selector, .. } => Some(selector.view()),
             _ => None,
         });

@@ -92,7 +92,7 @@ pub(crate) fn readable_directory(path: &FilePath, zone: &str) -> Option<FilePath
 }
 
 /// The last name in a path.
-pub fn file_name(path: &FilePath) -> String {
+pub(crate) fn file_name(path: &FilePath) -> String {
     String::from_utf8_lossy(components(path.as_bytes()).last().unwrap_or_default()).into_owned()
 }
 

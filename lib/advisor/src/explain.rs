@@ -198,7 +198,7 @@ fn original_decision(
             // information than the policy analysis has.
             _ if refusal.rule != 0 => Some(Decision {
                 policy: by.name.clone(),
-                mode: by.policy.model().mode().name(),
+                mode: by.policy.model().mode.name(),
                 allowed: refusal.is_staged(),
                 rule: by.rule(refusal.rule),
                 text: by.policy.rule_in_words(refusal.rule, &by.name),
@@ -319,7 +319,7 @@ fn evaluate(asked: &NamedPolicy, question: &Question, when: &When, refusal: &Den
     };
     Decision {
         policy: asked.name.clone(),
-        mode: asked.policy.model().mode().name(),
+        mode: asked.policy.model().mode.name(),
         allowed,
         is_reply,
         is_audited: false,

@@ -92,7 +92,7 @@ impl FileScan {
     }
 
     /// The metadata of the file at a [resolved](Self::resolve) path; `None` if it is missing, or not on a local file system.
-    pub fn metadata(&self, path: &Path) -> Option<Metadata> {
+    pub(crate) fn metadata(&self, path: &Path) -> Option<Metadata> {
         fs::symlink_metadata(self.local(path)?).ok()
     }
 

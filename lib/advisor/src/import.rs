@@ -50,17 +50,6 @@ pub struct File {
     pub bytes: Vec<u8>,
 }
 
-/// The options of an import, for the choices that the NetworkPolicy objects leave open.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// The namespace of policies that name none, instead of `default`.
-    pub namespace: Option<String>,
-    /// Allow the processes of every node to reach every pod, which the kubelet's probes need.
-    pub allow_from_nodes: bool,
-    /// Allow all traffic within each zone, which a pod's connections to itself need.
-    pub allow_within_zones: bool,
-}
-
 /// A line of the input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Location {
@@ -130,12 +119,7 @@ pub struct Imported {
 }
 
 /// Translates the policy objects of some files.
-pub fn import(files: &[File], options: &Options) -> Result<Imported, ImportError> {
-    import_with(files, &Settings::new(options.clone()))
-}
-
-/// The same, with all settings.
-pub fn import_with(files: &[File], settings: &Settings) -> Result<Imported, ImportError> {
+pub fn import(files: &[File], settings: &Settings) -> Result<Imported, ImportError> {
     let documents: Vec<_> = files.iter().map(yaml::parse).collect::<Result<_, _>>()?;
     let mut remarks = Remarks::default();
     let mut objects = objects::find(files, &documents, settings, &mut remarks)?;
@@ -147,12 +131,12 @@ fn translate(
     settings: &Settings,
     mut remarks: Remarks,
 ) -> Result<Imported, ImportError> {
-    let (options, budget) = (&settings.options, &mut error::Budget::default());
+    let budget = &mut error::Budget::default();
     let servers = std::mem::take(&mut objects.servers);
     let input = read::all(&objects.all, servers, settings, &mut remarks, budget)?;
     let classes = classes::of(&input, &mut remarks, budget)?;
     let mut traffic = traffic::Traffic::of(&input, &classes, &mut remarks, budget)?;
-    let zones = zones::of(&input, &classes, &traffic, options, budget)?;
+    let zones = zones::of(&input, &classes, &traffic, settings, budget)?;
     let rules = rules::Builder {
         input: &input,
         classes: &classes,
@@ -161,7 +145,7 @@ fn translate(
         remarks: &mut remarks,
         budget,
     }
-    .build(options)?;
+    .build(settings)?;
     let note = "kube-proxy and other system pods are denied net_admin and sys_admin; before you apply the policy, \
                 uncomment the <system_permission> at its end (see docs/integrations/kubernetes.md#system-pods)";
     remarks.notes.push(note.to_owned());

@@ -69,7 +69,7 @@ impl NamedPolicy {
         let rule = self.policy.names().rule(id)?;
         Some(RuleReport {
             number: id,
-            kind: self.policy.model().rule(id)?.body().kind(),
+            kind: self.policy.model().rule(id)?.body.kind(),
             id: rule.id.clone(),
             comment: rule.comment.clone(),
             file: rule.file.clone(),

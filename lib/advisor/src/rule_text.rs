@@ -53,24 +53,21 @@ fn places(policy: &NamedPolicy, part: usize, bytes: &[u8]) -> (String, Vec<(u32,
         let same = elements.entry(node.tag_name().name()).or_default();
         same.push_back(node.range());
     }
-    let rules = policy.policy.model().rules().iter();
-    let places = rules.filter(|rule| rule.part() == part).filter_map(|rule| {
-        Some((
-            rule.id(),
-            elements.get_mut(rule.body().kind())?.pop_front()?,
-        ))
-    });
+    let rules = policy.policy.model().rules.iter();
+    let places = rules
+        .filter(|rule| rule.part == part)
+        .filter_map(|rule| Some((rule.id, elements.get_mut(rule.body.kind())?.pop_front()?)));
     let places = places.collect();
     (text.to_string(), places)
 }
 
 /// The XML of each rule on one line, by rule number. Workload rules are left out.
 pub fn texts(policy: &NamedPolicy) -> BTreeMap<u32, String> {
-    let parts = policy.policy.model().parts();
+    let parts = &policy.policy.model().parts;
     let mut texts = BTreeMap::new();
     let files = files::unpack(&policy.name, &policy.source).unwrap_or_default();
     for (n, file) in files.iter().enumerate() {
-        let included = parts.iter().position(|part| part.name() == file.name);
+        let included = parts.iter().position(|part| part.name == file.name);
         let part = match included {
             _ if n == 0 => 0,
             Some(index) => index + 1,
@@ -87,16 +84,16 @@ pub fn texts(policy: &NamedPolicy) -> BTreeMap<u32, String> {
 
 /// Whether recorded flows show all that a rule does.
 fn only_grants_flows(rule: &Rule) -> bool {
-    !rule.is_encrypted()
-        && match rule.body() {
+    !rule.encrypted
+        && match &rule.body {
             // Flows of `protocols` need not show which end opens an association, nor that a zone needs its sockets.
             Body::Access(it) => {
-                it.is_allow()
+                it.allow
                     && !it.has_names()
-                    && it.traffic().unix().is_empty()
-                    && it.traffic().protocols().is_empty()
+                    && it.traffic.unix.is_empty()
+                    && it.traffic.protocols.is_empty()
             }
-            Body::Permission(it) => it.class() == Class::Network && it.permissions().deny == 0,
+            Body::Permission(it) => it.class == Class::Network && it.permissions.deny == 0,
             _ => false,
         }
 }
@@ -110,9 +107,10 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
     let (mut text, places) = places(policy, 0, &main.bytes);
     let mut removed = BTreeMap::new();
     for name in names {
-        let is_named = |rule: &Rule| rule.xml_id() == Some(name) || name.parse() == Ok(rule.line());
+        let is_named =
+            |rule: &Rule| rule.xml_id.as_deref() == Some(name) || name.parse() == Ok(rule.line);
         let mut file_rules = policy.policy.model().paths().map(|(rule, ..)| rule);
-        if file_rules.any(|rule| rule.part() == 0 && is_named(rule)) {
+        if file_rules.any(|rule| rule.part == 0 && is_named(rule)) {
             return Err(ReplaceError::NotOnlyFlows(escape_unprintable(name)));
         }
         let mut named = places.iter().filter_map(|(id, place)| {
@@ -126,7 +124,7 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
             return Err(ReplaceError::NotOnlyFlows(escape_unprintable(name)));
         }
         if rule.is_limited()
-            || !rule.condition().covers(&Condition {
+            || !rule.condition.covers(&Condition {
                 staged: true,
                 ..Condition::NONE
             })

@@ -22,27 +22,27 @@ use crate::{
 
 /// Whether audit records can show that a rule is needed. Some rules have an effect without ever deciding an access.
 fn is_observable(policy: &Policy, rule: &Rule) -> bool {
-    let never_decides = matches!(rule.body(), Body::Hosting { .. } | Body::SocketLabel { .. });
-    !never_decides && !rule.is_encrypted() && !is_between_parts(policy, rule)
+    let never_decides = matches!(&rule.body, Body::Hosting { .. } | Body::SocketLabel { .. });
+    !never_decides && !rule.encrypted && !is_between_parts(policy, rule)
 }
 
 /// Whether a rule is a `<zone>` or selects its processes or programs. These have rule numbers, but an author does not
 /// count them as rules.
 fn declares_zone(rule: &Rule) -> bool {
     matches!(
-        rule.body(),
+        &rule.body,
         Body::Zone { .. } | Body::Workload { .. } | Body::Container { .. }
-    ) || rule.body().kind() == "program"
+    ) || rule.body.kind() == "program"
 }
 
 /// Whether a rule in an included file grants access to another file's zones. Both files must grant it, and only one
 /// rule is recorded.
 fn is_between_parts(policy: &Policy, rule: &Rule) -> bool {
-    let Some(ends) = rule.body().granted_ends().filter(|_| rule.part() != 0) else {
+    let Some(ends) = rule.body.granted_ends().filter(|_| rule.part != 0) else {
         return false;
     };
-    let others = (1..).zip(policy.parts()).filter(|(n, _)| *n != rule.part());
-    let mut theirs = others.flat_map(|(_, part)| part.zones().runs());
+    let others = (1..).zip(&policy.parts).filter(|(n, _)| *n != rule.part);
+    let mut theirs = others.flat_map(|(_, part)| part.zones.runs());
     theirs.any(|theirs| {
         let mut named = ends.iter().flatten().flat_map(|zones| zones.runs());
         named.any(|run| run.0 <= theirs.1 && theirs.0 <= run.1)
@@ -50,17 +50,17 @@ fn is_between_parts(policy: &Policy, rule: &Rule) -> bool {
 }
 
 fn is_staged_deny(rule: &Rule) -> bool {
-    rule.condition().staged
-        && match rule.body() {
-            Body::Access(it) => !it.is_allow(),
-            Body::Permission(it) => it.permissions().deny != 0,
+    rule.condition.staged
+        && match &rule.body {
+            Body::Access(it) => !it.allow,
+            Body::Permission(it) => it.permissions.deny != 0,
             _ => false,
         }
 }
 
 /// A map key that is equal for rules with equal contents, which do not implement `Hash`.
 fn content(rule: &Rule) -> String {
-    match rule.body() {
+    match &rule.body {
         Body::Files { zone, paths, .. } => {
             let paths = BTreeSet::from_iter(paths.iter().map(|it| (it.role, &it.path)));
             format!("{:?}", (zone, paths))
@@ -86,9 +86,9 @@ impl<'p> RuleUsage<'p> {
     /// Starts with the active policy, and the time at which it was applied.
     pub fn new(active: &'p NamedPolicy, applied_ms: i64) -> Self {
         let mut by_content: HashMap<String, Vec<_>> = HashMap::new();
-        for rule in active.policy.model().rules() {
+        for rule in &active.policy.model().rules {
             let equal = by_content.entry(content(rule)).or_default();
-            equal.push((rule.id(), rule.condition()));
+            equal.push((rule.id, rule.condition));
         }
         Self {
             active,
@@ -110,14 +110,14 @@ impl<'p> RuleUsage<'p> {
             // Among active rules with equal content, mark the one with the same condition as used, or else the first.
             let equal = self.by_content.get(&content(rule));
             let equal = equal.map_or(&[][..], Vec::as_slice);
-            let same = equal.iter().find(|it| it.1 == rule.condition());
+            let same = equal.iter().find(|it| it.1 == rule.condition);
             self.used.extend(same.or(equal.first()).map(|it| it.0));
         }
     }
 
     /// Records the policy version before the oldest one seen so far. An unreadable version counts as having no rules.
     pub fn add_predecessor(&mut self, policy: Option<&Policy>, applied_ms: i64) {
-        let rules = policy.into_iter().flat_map(Policy::rules);
+        let rules = policy.into_iter().flat_map(|policy| &policy.rules);
         let present: BTreeSet<String> = rules.map(content).collect();
         let missing = self.by_content.iter();
         let missing = missing.filter(|(content, _)| !present.contains(*content));
@@ -144,12 +144,8 @@ impl<'p> RuleUsage<'p> {
             unreadable_versions: self.unreadable.clone(),
             gaps,
         };
-        for rule in policy
-            .rules()
-            .iter()
-            .filter(|it| !self.used.contains(&it.id()))
-        {
-            if let Body::Zone { zone, .. } = rule.body() {
+        for rule in policy.rules.iter().filter(|it| !self.used.contains(&it.id)) {
+            if let Body::Zone { zone, .. } = &rule.body {
                 let names = self.active.policy.names();
                 report.idle_zones.push(names.spell_context(zone.0));
             } else if declares_zone(rule) {
@@ -157,7 +153,7 @@ impl<'p> RuleUsage<'p> {
             } else if !is_observable(policy, rule) {
                 report.not_observable += 1;
             } else {
-                let text = texts.remove(&rule.id()).unwrap_or_default();
+                let text = texts.remove(&rule.id).unwrap_or_default();
                 report.unused.extend(self.unused(rule, text, since_ms));
             }
         }
@@ -165,8 +161,8 @@ impl<'p> RuleUsage<'p> {
     }
 
     fn unused(&self, rule: &Rule, text: String, since_ms: i64) -> Option<UnusedRule> {
-        let id = rule.id();
-        let protects = matches!(rule.body(), Body::Files { paths, .. } if paths.iter().any(|it| it.role == FileRole::Private));
+        let id = rule.id;
+        let protects = matches!(&rule.body, Body::Files { paths, .. } if paths.iter().any(|it| it.role == FileRole::Private));
         let name = self.active.policy.names().rule(id)?;
         let file = name.file.as_ref().map(|file| format!("{file} "));
         let added_ms = self.added_ms.get(&id).copied().unwrap_or(self.oldest_ms);

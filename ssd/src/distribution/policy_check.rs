@@ -303,10 +303,11 @@ impl PolicyChecker {
             verified,
             label: reading
                 .policy()
-                .version_label()
+                .version_label
+                .as_deref()
                 .unwrap_or_default()
                 .to_owned(),
-            quarantine: reading.policy().quarantines(),
+            quarantine: reading.policy().quarantine,
             read_in_part: reading.was_partial(),
         };
         *self.0.lock() = Some(reading);
@@ -317,8 +318,8 @@ impl PolicyChecker {
     pub(crate) fn inspect<T>(&self, files: &PolicyFiles, look: impl Fn(&Policy) -> T) -> Option<T> {
         let source = files.image.get(header::SOURCE..)?.first_chunk()?;
         if let Some(last) = &*self.0.lock()
-            && last.policy().source_sha256() == source
-            && last.policy().defaults() == Defaults::of_image(&files.image)
+            && &last.policy().source_sha256 == source
+            && last.policy().defaults == Defaults::of_image(&files.image)
         {
             return Some(look(last.policy()));
         }
@@ -343,7 +344,7 @@ impl PolicyChecker {
         let last = self.0.lock().take();
         let defaults = Defaults::of_image(&new.bundle().image);
         let is_base =
-            |last: &Policy| Some(last.source_sha256()) == of_base && last.defaults() == defaults;
+            |last: &Policy| Some(&last.source_sha256) == of_base && last.defaults == defaults;
         match last.filter(|last| is_base(last.policy())) {
             Some(last) => last.change(SOURCE_NAME, &base.source, source, edits, sha256),
             None => IncrementalPolicy::parse(SOURCE_NAME, source, defaults),

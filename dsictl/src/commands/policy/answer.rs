@@ -153,8 +153,8 @@ impl<'p> Answerer<'p> {
     }
 
     pub fn answer(&self, query: &Query) -> AnswerReport {
-        let (asked, when, within) = (self.asked, query.when(), query.within());
-        match query.topic() {
+        let (asked, when, within) = (self.asked, &query.when, &query.within);
+        match &query.topic {
             Topic::Access(question) => AnswerReport::within(asked, question, when, within),
             Topic::File(question) => {
                 let files = self.files.get_or_init(|| FileAnalysis::new(&asked.policy));

@@ -114,7 +114,7 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
             }
         }
         let defaults = transition.defaults(is_accepted);
-        let reparsed = (parsed.document.defaults() != defaults)
+        let reparsed = (parsed.document.defaults != defaults)
             .then(|| Content::new(file, source.clone(), defaults))
             .transpose()?;
         let content = reparsed.as_ref().unwrap_or(&parsed);

@@ -139,7 +139,7 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
     let verdict = together(&answers);
     output.report(&Can {
         policy: asked.name.clone(),
-        mode: asked.policy.model().mode().name(),
+        mode: asked.policy.model().mode.name(),
         permissive_zones: asked.permissive_zones(),
         question: text,
         verdict,

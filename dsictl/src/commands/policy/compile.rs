@@ -108,7 +108,7 @@ pub fn compile(arguments: &PolicyCompile, profile: &Path, output: &Output) -> Re
         version: arguments.policy_version,
         cluster: cluster.to_string(),
         bytes: image.len(),
-        rules: document.rules().len(),
+        rules: document.rules.len(),
         warnings: warn(&arguments.file, &source, &document, output),
     })
 }

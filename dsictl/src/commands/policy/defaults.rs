@@ -175,7 +175,7 @@ fn changes(
         }
     }
     if model
-        .contexts()
+        .contexts
         .iter()
         .any(|context| context.last != ScId::DEFAULT)
     {
@@ -203,12 +203,11 @@ fn unlisted_addresses(nodes: &[v1::Node]) -> String {
 
 /// The names of the zones whose `files` no attribute sets.
 fn newly_strict(model: &Policy) -> String {
-    if model.file_mode().is_some() {
+    if model.file_mode.is_some() {
         return String::new();
     }
-    let zones = model.contexts().iter().filter(|context| {
-        let is_set =
-            context.scid == ScId::DEFAULT || model.file_modes().contains_key(&context.scid);
+    let zones = model.contexts.iter().filter(|context| {
+        let is_set = context.scid == ScId::DEFAULT || model.file_modes.contains_key(&context.scid);
         context.scid != context.last || !is_set
     });
     first_few(zones.map(|context| context.name.clone()).collect()).join(", ")

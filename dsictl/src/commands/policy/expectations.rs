@@ -87,7 +87,7 @@ pub fn test(arguments: &PolicyTest, profile: &Path, output: &Output) -> Result<E
     let failed = outcomes.iter().filter(|outcome| !outcome.met).count();
     output.report(&Tested {
         policy: asked.name.clone(),
-        mode: asked.policy.model().mode().name(),
+        mode: asked.policy.model().mode.name(),
         permissive_zones: asked.permissive_zones(),
         passed: outcomes.len() - failed,
         failed,
@@ -107,16 +107,16 @@ fn check_file(asked: &NamedPolicy, file: &Path) -> Result<Vec<Outcome>, Failure>
         .map_err(|faults| Failure::Questions(Box::new(faults)))?;
     let answerer = Answerer::new(asked);
     let outcomes = all.iter().map(|it| {
-        let expected = if it.is_allowed() {
+        let expected = if it.allowed {
             Verdict::Allowed
         } else {
             Verdict::Denied
         };
-        let answer = answerer.answer(it.query());
+        let answer = answerer.answer(&it.query);
         Outcome {
             file: name.clone(),
-            line: it.line(),
-            expectation: it.text().to_owned(),
+            line: it.line,
+            expectation: it.text.to_owned(),
             met: answer.verdict == expected.name(),
             answer,
         }

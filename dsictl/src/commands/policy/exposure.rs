@@ -148,7 +148,7 @@ fn open(arguments: &PolicyExposure, profile: &Path) -> Result<NamedPolicy, Failu
 fn zone_of(asked: &NamedPolicy, name: &str) -> Result<ScId, Failure> {
     let queries = asked.policy.queries("zone", &format!("{name} file:read /"));
     let queries = queries.map_err(|faults| Failure::Questions(Box::new(faults)))?;
-    match queries.first().map(|it| it.topic()) {
+    match queries.first().map(|it| &it.topic) {
         Some(Topic::File(question)) => Ok(question.zone),
         _ => Err(failed(
             "finding the zone",

@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{
-    import::{self, File, ImportError, Imported, MAX_INPUT, Options, Settings},
+    import::{self, File, ImportError, Imported, MAX_INPUT, Settings},
     lockout::Warning,
 };
 use ipnet::IpNet;
@@ -67,17 +67,16 @@ pub struct Source {
 
 impl Source {
     pub(super) fn settings(&self) -> Settings {
-        let options = Options {
+        Settings {
             namespace: self.namespace.clone(),
             allow_from_nodes: self.allow_from_nodes,
             allow_within_zones: self.allow_within_zones,
-        };
-        Settings::new(options)
-            .allow_any_request(self.allow_any_request)
-            .allow_subdomains(self.allow_subdomains)
-            .pod_networks(&self.pod_network)
-            .node_networks(&self.node_network)
-            .skip(&self.skip)
+            allow_any_request: self.allow_any_request,
+            allow_subdomains: self.allow_subdomains,
+            pod_networks: self.pod_network.iter().map(IpNet::trunc).collect(),
+            node_networks: self.node_network.iter().map(IpNet::trunc).collect(),
+            skipped: self.skip.iter().cloned().collect(),
+        }
     }
 }
 
@@ -104,7 +103,7 @@ impl Report for Translation {
 /// `dsictl policy import`
 pub fn import(arguments: &PolicyImport, output: &Output) -> Result<Exit, Failure> {
     let source = &arguments.source;
-    let imported = import::import_with(&read(&source.files)?, &source.settings())?;
+    let imported = import::import(&read(&source.files)?, &source.settings())?;
     if !output.is_json() {
         print_remarks(&imported, output);
     }

@@ -76,7 +76,7 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
     if !arguments.replace.is_empty() {
         let source = rule_text::without(&base, &arguments.replace)?;
         let document =
-            dsp_schema::Policy::parse_with(&base.name, &source, base.policy.model().defaults())
+            dsp_schema::Policy::parse_with(&base.name, &source, base.policy.model().defaults)
                 .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
         base = NamedPolicy::of(&base.name, source, document)?;
     }

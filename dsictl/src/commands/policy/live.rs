@@ -133,7 +133,7 @@ impl Records {
                 .chunks(1)
                 .chain(patterns.is_empty().then_some(known))
             {
-                live.add_named(flow, hosts, zones);
+                live.add(flow, hosts, zones);
             }
         }
         Ok(live)

@@ -73,15 +73,15 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
         file: input::name(&arguments.file),
         valid: true,
         mode: mode_name(&document),
-        default: if document.default_allow() {
+        default: if document.default_allow {
             "allow"
         } else {
             "deny"
         },
-        version_label: document.version_label().map(str::to_owned),
-        contexts: document.contexts().len() - usize::from(document.unselected_zone().is_some()),
-        nodes: document.nodes().len(),
-        rules: document.rules().len(),
+        version_label: document.version_label.as_deref().map(str::to_owned),
+        contexts: document.contexts.len() - usize::from(document.unselected_zone().is_some()),
+        nodes: document.nodes.len(),
+        rules: document.rules.len(),
         warnings: warnings.map(Box::new),
     })
 }

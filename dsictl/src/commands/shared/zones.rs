@@ -114,11 +114,11 @@ pub async fn idle_workloads(
             )
         }
     };
-    let rules = document.rules().iter();
-    let idle = rules.filter(|rule| reports.selecting.binary_search(&rule.id()).is_err());
+    let rules = document.rules.iter();
+    let idle = rules.filter(|rule| reports.selecting.binary_search(&rule.id).is_err());
     let found = idle.filter_map(|rule| {
-        let nearest = reports.nearest.get(&rule.id());
-        let (zone, attributes) = match rule.body() {
+        let nearest = reports.nearest.get(&rule.id);
+        let (zone, attributes) = match &rule.body {
             Body::Workload { zone, selector, .. } => {
                 let (name, user) = (&selector.whose.name, selector.whose.user);
                 let kind = if name.starts_with('/') {
@@ -146,12 +146,12 @@ pub async fn idle_workloads(
         Some(ZoneFinding {
             code: SELECTS_NOTHING,
             scid: zone.0,
-            rule: Some(rule.id()),
+            rule: Some(rule.id),
             nearest: nearest.cloned(),
             message: format!(
                 "{attributes} of zone {} selects nothing on {place} ({})",
                 names.spell_context(zone.0),
-                names.explain_rule(rule.id())
+                names.explain_rule(rule.id)
             ),
             fix: match nearest {
                 Some(nearest) => format!("did you mean {nearest}?"),

@@ -9,7 +9,7 @@ use dsi_engine::image::FileRole;
 
 impl FileQuestion {
     /// The element that allows the access when it is added to the zone.
-    pub fn rule(&self) -> String {
+    pub(crate) fn rule(&self) -> String {
         // The names of a zone's own files in these places vary, and `execute` on the place covers only its own.
         let mut places = AREAS
             .iter()
@@ -35,7 +35,7 @@ impl FileQuestion {
     }
 
     /// Why that element would undo the zone's confinement.
-    pub fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         let role = match self.access {
             Access::Write => FileRole::Write,
             _ => FileRole::Read,

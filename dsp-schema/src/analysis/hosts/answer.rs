@@ -156,7 +156,7 @@ impl Compiled {
     }
 
     /// The zones and networks in the policy's `resolvers`, as it spells them; none if it has no such attribute.
-    pub fn resolvers(&self) -> Vec<String> {
+    pub(crate) fn resolvers(&self) -> Vec<String> {
         let resolvers = self.policy().resolvers();
         let spelt = resolvers.map(|it| match (it.zone, it.network.0.to_ip()) {
             (ScId::OUTSIDE, first) if it.network.1 == 128 => first.to_string(),

@@ -232,7 +232,8 @@ pub(super) fn splice(rules: &mut Vec<Rule>, placed: Placed, size: &mut Size) -> 
         filter.add(topic);
     }
     let ids = read.iter().chain(&file_rules);
-    let ids = BTreeSet::from_iter(ids.filter_map(|rule| Some((rule.part, rule.xml_id()?))));
+    let ids =
+        BTreeSet::from_iter(ids.filter_map(|rule| Some((rule.part, rule.xml_id.as_deref()?))));
 
     let len = read.len() + moves.iter().map(|(rules, _)| rules.len()).sum::<usize>();
     rules.resize(len.max(rules.len()), VACANT);
@@ -240,7 +241,8 @@ pub(super) fn splice(rules: &mut Vec<Rule>, placed: Placed, size: &mut Size) -> 
         let rule = &mut rules[n];
         let spot = shift.of(rule);
         if rule
-            .xml_id()
+            .xml_id
+            .as_deref()
             .is_some_and(|id| ids.contains(&(rule.part, id)))
         {
             return None;

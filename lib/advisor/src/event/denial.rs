@@ -99,7 +99,7 @@ pub enum EventError {
 
 impl Denial {
     /// The reason for the denial, if this build knows it.
-    pub fn cause(&self) -> Option<Reason> {
+    pub(crate) fn cause(&self) -> Option<Reason> {
         let named = |reason: &&Reason| reason.name() == self.reason;
         Reason::ALL.iter().find(named).copied()
     }
@@ -116,12 +116,12 @@ impl Denial {
     }
 
     /// The zone and node of the subject or sender.
-    pub fn source(&self) -> (ScId, SnId) {
+    pub(crate) fn source(&self) -> (ScId, SnId) {
         (ScId(self.sscid), node(self.ssnid))
     }
 
     /// The zone and node of the target or receiver.
-    pub fn target(&self) -> (ScId, SnId) {
+    pub(crate) fn target(&self) -> (ScId, SnId) {
         (ScId(self.tscid), node(self.tsnid))
     }
 
@@ -159,13 +159,13 @@ impl Denial {
     }
 
     /// The name that the zone has looked up for the address outside, if its node knows one.
-    pub fn host(&self) -> Option<&str> {
+    pub(crate) fn host(&self) -> Option<&str> {
         let is_host = self.class == "network" && dsi_engine::host::is_name(self.path.as_bytes());
         is_host.then_some(&self.path)
     }
 
     /// What narrows the question about this event.
-    pub fn within(&self) -> Within {
+    pub(crate) fn within(&self) -> Within {
         Within::of_hosts(self.host())
     }
 

@@ -194,7 +194,7 @@ pub(super) fn meaning(denial: &Denial) -> Option<Meaning> {
 }
 
 /// The question behind an event of the class `file`; `None` if no rule can allow the access.
-pub fn question(denial: &Denial) -> Option<FileQuestion> {
+pub(crate) fn question(denial: &Denial) -> Option<FileQuestion> {
     let (access, path) = match denial.permission.as_str() {
         _ if !denial.is_file() => return None,
         "read" => (Access::Read, FilePath::from_escaped(&denial.path)),

@@ -47,7 +47,7 @@ impl From<v1::ProcessContext> for Process {
 
 impl Process {
     /// The process's container, program, unit and user, escaped: `program /usr/sbin/nginx, unit nginx.service, user www-data`.
-    pub fn details(&self) -> String {
+    pub(crate) fn details(&self) -> String {
         let uid = self.uid.to_string();
         let user = match self.user.is_empty() {
             true => ("uid", &uid),

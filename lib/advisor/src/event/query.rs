@@ -192,10 +192,10 @@ fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
 /// The only zone for which a policy's rules list exactly this socket. Until a socket unit's service has started,
 /// events name `default` as the owner, and a rule for `default` would stop working once the service starts.
 fn service_at(policy: &Compiled, path: &str) -> Option<ScId> {
-    let rules = policy.model().rules().iter();
-    let mut owners = rules.filter_map(|rule| match rule.body() {
-        Body::Access(rule) if rule.traffic().unix().iter().any(|it| it == path) => {
-            Some(rule.to().zones.as_ref()?.only())
+    let rules = policy.model().rules.iter();
+    let mut owners = rules.filter_map(|rule| match &rule.body {
+        Body::Access(rule) if rule.traffic.unix.iter().any(|it| it == path) => {
+            Some(rule.to.zones.as_ref()?.only())
         }
         _ => None,
     });

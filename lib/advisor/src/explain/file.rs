@@ -50,7 +50,7 @@ pub(super) fn evaluate(
     let is_audited = finding.reason == Reason::NoPermission && finding.outcome.is_allowed();
     Some(Decision {
         policy: asked.name.clone(),
-        mode: asked.policy.model().mode().name(),
+        mode: asked.policy.model().mode.name(),
         allowed: finding.outcome.is_allowed() && !is_audited,
         rule: asked.rule(finding.rule),
         text: analysis.in_words(&question, &finding, &asked.name),

@@ -28,7 +28,7 @@ pub(super) fn evaluate(
         .pop()?;
     Some(Decision {
         policy: asked.name.clone(),
-        mode: asked.policy.model().mode().name(),
+        mode: asked.policy.model().mode.name(),
         allowed: finding.is_allowed(),
         rule: asked.rule(finding.rule),
         text: analysis.in_words(question, &finding, &asked.name),

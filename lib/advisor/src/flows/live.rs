@@ -242,12 +242,8 @@ impl LiveFlows {
     }
 
     /// Adds a record. `zones` maps the ScIDs of the policy that it was recorded under to those of this collection's policy.
-    pub fn add(&mut self, record: &v1::Flow, zones: &Renumbering) {
-        self.add_named(record, &[], zones);
-    }
-
-    /// The same, for a record whose server outside has these names, or matches one of these wildcards.
-    pub fn add_named(&mut self, record: &v1::Flow, hosts: &[String], zones: &Renumbering) {
+    /// `hosts` has the names or wildcards that its server outside matches.
+    pub fn add(&mut self, record: &v1::Flow, hosts: &[String], zones: &Renumbering) {
         if let Some(flow) = LiveFlow::of(record, hosts) {
             let seen = self.flows.entry(flow.renumbered(zones)).or_default();
             seen.add(Seen {

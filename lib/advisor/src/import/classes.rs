@@ -30,7 +30,7 @@ pub(super) struct Class<'a> {
 
 impl Class<'_> {
     /// The policies that apply to the class's pods, perhaps repeated.
-    pub fn policies<'i>(&self, input: &'i Input) -> impl Iterator<Item = &'i String> {
+    pub(crate) fn policies<'i>(&self, input: &'i Input) -> impl Iterator<Item = &'i String> {
         let groups = self.groups.iter().map(|group| &input.groups[*group]);
         (groups.filter(|it| it.is_subject)).map(|it| &input.policies[it.policy])
     }

@@ -26,7 +26,7 @@ pub(super) struct Server {
 
 impl Server {
     /// `None` if the object makes no pods. These objects only help the import, so what Kubernetes would reject is left out.
-    pub fn of(object: Field<'_>, kind: &str, namespace: &str) -> Option<Self> {
+    pub(crate) fn of(object: Field<'_>, kind: &str, namespace: &str) -> Option<Self> {
         let spec = object.get("spec")?;
         let pod = match kind {
             "Pod" => object,
@@ -81,7 +81,7 @@ fn text<'a>(field: Field<'a>, name: &str) -> Option<&'a str> {
 pub(super) struct Servers<'a>(Vec<Vec<&'a Server>>);
 
 impl<'a> Servers<'a> {
-    pub fn of(
+    pub(crate) fn of(
         input: &'a Input,
         classes: &[Class<'_>],
         budget: &mut Budget,
@@ -105,7 +105,7 @@ impl<'a> Servers<'a> {
     }
 
     /// The ports that a rule matches at each class of its servers, and under `None` at a server that is no pod.
-    pub fn ports(
+    pub(crate) fn ports(
         &self,
         (input, members): (&Input, &[Vec<usize>]),
         rule: &Rule,

@@ -104,7 +104,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    pub fn labels(&self) -> Option<Field<'a>> {
+    pub(crate) fn labels(&self) -> Option<Field<'a>> {
         self.field.get("metadata")?.get("labels")
     }
 
@@ -133,7 +133,7 @@ pub(super) fn find<'a>(
     settings: &'a Settings,
     remarks: &mut Remarks,
 ) -> Result<Objects<'a>, ImportError> {
-    let namespace = settings.options.namespace.as_deref();
+    let namespace = settings.namespace.as_deref();
     let mut finder = Finder {
         found: Objects::default(),
         namespace: namespace.unwrap_or("default"),

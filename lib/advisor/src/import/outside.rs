@@ -28,7 +28,7 @@ pub(super) struct Outside {
 pub(super) struct Regions(Vec<IpNet>);
 
 impl Regions {
-    pub fn of<'a>(
+    pub(crate) fn of<'a>(
         networks: impl Iterator<Item = &'a IpNet>,
         budget: &mut Budget,
     ) -> Result<Self, ImportError> {
@@ -39,12 +39,12 @@ impl Regions {
         Ok(Self(all))
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
     /// The regions within each of these networks.
-    pub fn within(&self, networks: &[IpNet]) -> Vec<Range<usize>> {
+    pub(crate) fn within(&self, networks: &[IpNet]) -> Vec<Range<usize>> {
         networks.iter().map(|it| self.span(it)).collect()
     }
 

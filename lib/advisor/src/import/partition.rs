@@ -153,7 +153,7 @@ impl<'a> Predicate<'a> {
 
 impl Cell<'_> {
     /// Whether a pod with exactly these labels is in the cell.
-    pub fn contains(&self, labels: &Labels) -> bool {
+    pub(crate) fn contains(&self, labels: &Labels) -> bool {
         self.constraints.iter().all(|(key, constraint)| {
             match (constraint, labels.get(*key).map(String::as_str)) {
                 (Constraint::Is(own), value) => value == Some(own),

@@ -22,7 +22,7 @@ pub(super) const WITH_PORTS: [usize; 3] = [TCP, UDP, SCTP];
 pub(super) struct Ports(pub [Vec<Range>; 4]);
 
 impl Ports {
-    pub fn all() -> Self {
+    pub(crate) fn all() -> Self {
         Self::default().complement()
     }
 
@@ -31,7 +31,7 @@ impl Ports {
     }
 
     /// The same set with other ranges for one protocol.
-    pub fn with(mut self, protocol: usize, ranges: Vec<Range>) -> Self {
+    pub(crate) fn with(mut self, protocol: usize, ranges: Vec<Range>) -> Self {
         self.0[protocol] = ranges;
         self
     }
@@ -49,7 +49,7 @@ impl Ports {
             .all(|it| self.0[*it] == [EVERY_PORT])
     }
 
-    pub fn new(ranges: [Vec<Range>; 4]) -> Self {
+    pub(crate) fn new(ranges: [Vec<Range>; 4]) -> Self {
         Self(ranges.map(|mut ranges| {
             ranges.sort_unstable();
             ranges.dedup_by(|next, kept| {
@@ -64,7 +64,7 @@ impl Ports {
     }
 
     /// The number of ranges. One that SCTP shares with TCP needs no entry of its own, and does not count.
-    pub fn ranges(&self) -> usize {
+    pub(crate) fn ranges(&self) -> usize {
         let shared = self.0[SCTP]
             .iter()
             .filter(|it| self.0[TCP].binary_search(it).is_ok());
@@ -94,7 +94,7 @@ impl Ports {
         )
     }
 
-    pub fn without(&self, other: &Self) -> Self {
+    pub(crate) fn without(&self, other: &Self) -> Self {
         self.complement().union(other).complement()
     }
 
@@ -128,7 +128,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut table = Self {
             sets: Vec::new(),
             ids: HashMap::new(),
@@ -139,12 +139,12 @@ impl Table {
         table
     }
 
-    pub fn get(&self, id: PortsId) -> &Ports {
+    pub(crate) fn get(&self, id: PortsId) -> &Ports {
         &self.sets[id.0 as usize]
     }
 
     /// Adds a set of ports and its complement to the table, under numbers that differ only in the lowest bit.
-    pub fn add(&mut self, ports: Ports) -> PortsId {
+    pub(crate) fn add(&mut self, ports: Ports) -> PortsId {
         if let Some(id) = self.ids.get(&ports) {
             return *id;
         }
@@ -172,7 +172,7 @@ impl Table {
         *self.ignoring_ping[id.0 as usize].insert(result)
     }
 
-    pub fn difference(
+    pub(crate) fn difference(
         &mut self,
         a: PortsId,
         b: PortsId,

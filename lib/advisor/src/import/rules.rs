@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ipnet::IpNet;
 
 use super::{
-    Gap, Options, Remarks, Zone,
+    Gap, Remarks, Settings, Zone,
     classes::Class,
     error::{Budget, ImportError, at_most},
     model::{Action, EGRESS, INGRESS, Input},
@@ -35,7 +35,7 @@ pub(super) enum Peer {
 }
 
 impl Peer {
-    pub fn zone(&self) -> Option<usize> {
+    pub(crate) fn zone(&self) -> Option<usize> {
         match self {
             Self::Zone(zone) => Some(*zone),
             _ => None,
@@ -81,9 +81,9 @@ pub(super) struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    pub fn build(mut self, options: &Options) -> Result<Rules, ImportError> {
+    pub(crate) fn build(mut self, settings: &Settings) -> Result<Rules, ImportError> {
         let mut rules = Rules {
-            from_nodes: self.nodes(options),
+            from_nodes: self.nodes(settings),
             ..Rules::default()
         };
         let (mut clients, mut denied) = (Clients::new(), Clients::new());
@@ -94,7 +94,7 @@ impl Builder<'_> {
                 let table = &mut self.traffic.table;
                 if from == to && ports != PortsId::ALL {
                     closed.push(&zone.name);
-                    if options.allow_within_zones {
+                    if settings.allow_within_zones {
                         // A `<zone>` implies all but SCTP.
                         let key = (to, table.add(Ports::all_sctp()), Vec::new());
                         clients.entry(key).or_default().push(from);
@@ -141,7 +141,7 @@ impl Builder<'_> {
             let what = "combinations of a client, a server and a range of ports";
             at_most(entries, MAX_ENTRIES, what)?;
         }
-        self.report_within(&closed, options);
+        self.report_within(&closed, settings);
         rules.omits_sctp = entries + sctp_entries > MAX_ENTRIES;
         if rules.omits_sctp {
             self.gap(
@@ -265,7 +265,7 @@ impl Builder<'_> {
     }
 
     /// NetworkPolicy allows traffic from a pod's own node, but `default` is the same zone on every node.
-    fn nodes(&mut self, options: &Options) -> Vec<Peer> {
+    fn nodes(&mut self, settings: &Settings) -> Vec<Peer> {
         let open = |zone: usize| self.traffic.external[self.zones[zone].classes[0]][INGRESS].nodes;
         let closed: Vec<usize> = (0..self.zones.len())
             .filter(|zone| open(*zone) != PortsId::ALL)
@@ -274,7 +274,7 @@ impl Builder<'_> {
             return Vec::new();
         }
         let names = some_of(closed.iter().map(|zone| &self.zones[*zone].name));
-        if options.allow_from_nodes {
+        if settings.allow_from_nodes {
             self.remarks.widened.push(format!(
                 "the processes of every node, not only a pod's own, may reach {names}"
             ));
@@ -294,9 +294,9 @@ impl Builder<'_> {
     }
 
     /// NetworkPolicy separates the pods of a zone but never a pod from itself. A rule cannot tell the two apart.
-    fn report_within(&mut self, zones: &[&String], options: &Options) {
+    fn report_within(&mut self, zones: &[&String], settings: &Settings) {
         let names = some_of(zones);
-        match options.allow_within_zones {
+        match settings.allow_within_zones {
             _ if zones.is_empty() => {}
             true => (self.remarks.widened).push(format!("pods of the same zone may reach each other in {names}")),
             false => self.gap(

@@ -5,55 +5,23 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 
-use super::Options;
-
-/// The [`Options`] of an import, and the choices that other policy languages need.
+/// The choices that the policy objects leave open.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    pub(super) options: Options,
-    pub(super) pod_networks: Vec<IpNet>,
-    pub(super) node_networks: Vec<IpNet>,
-    pub(super) allow_subdomains: bool,
-    pub(super) allow_any_request: bool,
-    pub(super) skipped: BTreeSet<String>,
-}
-
-impl Settings {
-    /// Settings with only these options.
-    pub fn new(options: Options) -> Self {
-        Self {
-            options,
-            ..Self::default()
-        }
-    }
-
-    /// Sets the networks that hold all addresses of pods. Without any, pods may have any private address.
-    pub fn pod_networks(mut self, networks: &[IpNet]) -> Self {
-        self.pod_networks = networks.iter().map(IpNet::trunc).collect();
-        self
-    }
-
-    /// Sets the networks that hold all addresses of nodes. Without any, nodes may have any private address.
-    pub fn node_networks(mut self, networks: &[IpNet]) -> Self {
-        self.node_networks = networks.iter().map(IpNet::trunc).collect();
-        self
-    }
-
-    /// Lets Cilium's `*.example.com` match any number of labels instead of one.
-    pub fn allow_subdomains(mut self, allow: bool) -> Self {
-        self.allow_subdomains = allow;
-        self
-    }
-
-    /// Allows every request on a port on which a rule allows only some, as HTTP rules do.
-    pub fn allow_any_request(mut self, allow: bool) -> Self {
-        self.allow_any_request = allow;
-        self
-    }
-
-    /// Leaves out the policies with these names, each `NAMESPACE/NAME` or, without a namespace, `NAME`.
-    pub fn skip(mut self, names: &[String]) -> Self {
-        self.skipped = names.iter().cloned().collect();
-        self
-    }
+    /// The namespace of policies that name none, instead of `default`.
+    pub namespace: Option<String>,
+    /// Allow the processes of every node to reach every pod, which the kubelet's probes need.
+    pub allow_from_nodes: bool,
+    /// Allow all traffic within each zone, which a pod's connections to itself need.
+    pub allow_within_zones: bool,
+    /// The networks that hold all addresses of pods, without host bits. If empty, pods may have any private address.
+    pub pod_networks: Vec<IpNet>,
+    /// The same for nodes.
+    pub node_networks: Vec<IpNet>,
+    /// Let Cilium's `*.example.com` match any number of labels instead of one.
+    pub allow_subdomains: bool,
+    /// Allow every request on a port on which a rule allows only some, as HTTP rules do.
+    pub allow_any_request: bool,
+    /// The policies to leave out, each `NAMESPACE/NAME` or, without a namespace, `NAME`.
+    pub skipped: BTreeSet<String>,
 }

@@ -14,13 +14,9 @@ use dsp_schema::analysis::Compiled;
 
 use super::*;
 
-fn run(text: &str, options: &Options) -> Result<Imported, ImportError> {
-    run_with(text, &Settings::new(options.clone()))
-}
-
-fn run_with(text: &str, settings: &Settings) -> Result<Imported, ImportError> {
+fn run(text: &str, settings: &Settings) -> Result<Imported, ImportError> {
     let (name, bytes) = ("in.yaml".to_owned(), text.as_bytes().to_vec());
-    import_with(&[File { name, bytes }], settings)
+    import(&[File { name, bytes }], settings)
 }
 
 /// Compiles an imported document. Its only warnings may be about what the input leaves open or closed too.
@@ -59,13 +55,13 @@ fn compare_generated(compare: fn(u64) -> [usize; 2]) {
 }
 
 fn translate(text: &str) -> Imported {
-    let imported = run(text, &Options::default()).unwrap();
+    let imported = run(text, &Settings::default()).unwrap();
     compile(&imported);
     imported
 }
 
 fn error(text: &str) -> String {
-    run(text, &Options::default()).unwrap_err().to_string()
+    run(text, &Settings::default()).unwrap_err().to_string()
 }
 
 /// A policy whose `spec` begins in line 5.
@@ -134,9 +130,9 @@ fn zones_are_named_after_their_labels_and_need_no_negations() {
 fn pods_that_behave_alike_share_a_zone_unless_that_would_connect_them() {
     let text = accepts("a", "web", "{port: 80}") + &accepts("b", "web", "{port: 80}");
     assert!(names(&translate(&text)).contains(&"shop.a_or_b"));
-    let options = Options {
+    let options = Settings {
         allow_within_zones: true,
-        ..Options::default()
+        ..Settings::default()
     };
     let imported = run(&text, &options).unwrap();
     assert_eq!(names(&imported)[1..3], ["shop.a", "shop.b"]);
@@ -155,9 +151,9 @@ fn two_clients() -> String {
 
 #[test]
 fn peers_of_one_rule_are_not_connected_by_the_option() {
-    let options = Options {
+    let options = Settings {
         allow_within_zones: true,
-        ..Options::default()
+        ..Settings::default()
     };
     let imported = run(&two_clients(), &options).unwrap();
     assert_eq!(

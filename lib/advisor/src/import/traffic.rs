@@ -35,7 +35,7 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    pub fn of(
+    pub(crate) fn of(
         input: &Input,
         classes: &[Class<'_>],
         remarks: &mut Remarks,

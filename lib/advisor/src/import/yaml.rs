@@ -106,7 +106,7 @@ pub(super) struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    pub fn document(file: &'a File, node: &'a Node) -> Self {
+    pub(crate) fn document(file: &'a File, node: &'a Node) -> Self {
         let (file, name) = (file.name.as_str(), "document");
         Self { file, name, node }
     }
@@ -116,7 +116,7 @@ impl<'a> Field<'a> {
         Location { file, line }
     }
 
-    pub fn error(self, message: impl Into<String>) -> ImportError {
+    pub(crate) fn error(self, message: impl Into<String>) -> ImportError {
         invalid(self.file, self.node.line, message.into())
     }
 
@@ -134,7 +134,7 @@ impl<'a> Field<'a> {
         self.error(format!("{name}: expected {expected}, found {found}"))
     }
 
-    pub fn text(self) -> Result<&'a str, ImportError> {
+    pub(crate) fn text(self) -> Result<&'a str, ImportError> {
         match &self.node.value {
             Value::Text(text) => Ok(text),
             Value::List(_) | Value::Map(_) => Err(self.mistyped("a string")),
@@ -149,7 +149,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub fn number(self) -> Result<f64, ImportError> {
+    pub(crate) fn number(self) -> Result<f64, ImportError> {
         match self.node.value {
             Value::Integer(number) => Ok(number as f64),
             Value::Float(number) if number.is_finite() => Ok(number),
@@ -194,7 +194,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub fn entries(self) -> Result<impl Iterator<Item = Self>, ImportError> {
+    pub(crate) fn entries(self) -> Result<impl Iterator<Item = Self>, ImportError> {
         match &self.node.value {
             Value::Map(map) => {
                 Ok((map.iter()).map(move |(name, node)| Self { name, node, ..self }))
@@ -204,7 +204,7 @@ impl<'a> Field<'a> {
     }
 
     /// Requires a mapping with no fields other than `known`. A misspelt field would otherwise widen its rule.
-    pub fn only(self, known: &[&str]) -> Result<Self, ImportError> {
+    pub(crate) fn only(self, known: &[&str]) -> Result<Self, ImportError> {
         match self.entries()?.find(|field| !known.contains(&field.name)) {
             None => Ok(self),
             Some(field) => Err(field.error(format!(
@@ -217,19 +217,19 @@ impl<'a> Field<'a> {
     }
 
     /// A field of a mapping. As in Kubernetes, null is the same as absent.
-    pub fn get(self, name: &str) -> Option<Self> {
+    pub(crate) fn get(self, name: &str) -> Option<Self> {
         let mut fields = self.entries().ok()?;
         fields.find(|field| field.name == name && field.node.value != Value::Null)
     }
 
-    pub fn require(self, name: &str) -> Result<Self, ImportError> {
+    pub(crate) fn require(self, name: &str) -> Result<Self, ImportError> {
         let missing = || self.error(format!("{} lacks the field `{name}`", quoted(self.name)));
         self.entries()
             .and_then(|_| self.get(name).ok_or_else(missing))
     }
 
     /// The items of a field that is a list; none if it is absent.
-    pub fn list(self, name: &str) -> Result<Vec<Self>, ImportError> {
+    pub(crate) fn list(self, name: &str) -> Result<Vec<Self>, ImportError> {
         self.get(name).map_or(Ok(Vec::new()), Self::items)
     }
 

@@ -7,7 +7,7 @@ use dsp_schema::MAX_NAME;
 use serde::Serialize;
 
 use super::{
-    Options,
+    Settings,
     classes::{Class, OTHERS},
     error::{Budget, ImportError},
     model::Input,
@@ -41,14 +41,14 @@ pub(super) fn of(
     input: &Input,
     classes: &[Class<'_>],
     traffic: &Traffic,
-    options: &Options,
+    settings: &Settings,
     budget: &mut Budget,
 ) -> Result<Vec<Zone>, ImportError> {
     let (mut zones, mut names, mut scids) = (Vec::new(), HashSet::new(), HashSet::new());
     let indexes: Vec<usize> = (0..classes.len()).collect();
     for members in indexes.chunk_by(|a, b| classes[*a].namespace == classes[*b].namespace) {
         let namespace = classes[members[0]].namespace;
-        let mut groups: Vec<_> = (merge(members, traffic, options).into_iter())
+        let mut groups: Vec<_> = (merge(members, traffic, settings).into_iter())
             .flat_map(|group| {
                 let mut cells: Vec<_> = group
                     .iter()
@@ -57,7 +57,7 @@ pub(super) fn of(
                 cells.sort_by_key(|cell| (cell.labels.len(), &cell.labels));
                 // One class of pods can hold several applications, such as the peers of one rule, so it may have to be
                 // split into several zones.
-                let size = match is_opened(group[0], traffic, options) {
+                let size = match is_opened(group[0], traffic, settings) {
                     true => 1,
                     false => cells.len(),
                 };
@@ -93,17 +93,17 @@ pub(super) fn of(
 
 /// Whether `allow_within_zones` allows more traffic among a class's pods than the NetworkPolicies do. The zone of such
 /// a class must have only one cell of pods.
-fn is_opened(class: usize, traffic: &Traffic, options: &Options) -> bool {
-    options.allow_within_zones && traffic.between[class][class] != PortsId::ALL
+fn is_opened(class: usize, traffic: &Traffic, settings: &Settings) -> bool {
+    settings.allow_within_zones && traffic.between[class][class] != PortsId::ALL
 }
 
 /// Groups the classes of pods that are allowed the same traffic with every peer.
-fn merge(classes: &[usize], traffic: &Traffic, options: &Options) -> Vec<Vec<usize>> {
+fn merge(classes: &[usize], traffic: &Traffic, settings: &Settings) -> Vec<Vec<usize>> {
     let mut groups = HashMap::<_, Vec<usize>>::new();
     for &class in classes {
         let outgoing = &traffic.between[class];
         let incoming: Vec<_> = traffic.between.iter().map(|row| row[class]).collect();
-        let apart = is_opened(class, traffic, options).then_some(class);
+        let apart = is_opened(class, traffic, settings).then_some(class);
         let key = (outgoing, incoming, &traffic.external[class], apart);
         groups.entry(key).or_default().push(class);
     }

@@ -47,7 +47,7 @@ impl Running {
     }
 
     /// The container's ID, and the host's paths that it has mounted for writing.
-    pub fn mounts(&self, root: &Root) -> (String, Needs) {
+    pub(crate) fn mounts(&self, root: &Root) -> (String, Needs) {
         let id = &self.container.names.id;
         (id.clone(), in_use::bind_mounts(root, &self.process, id))
     }

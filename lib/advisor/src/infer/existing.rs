@@ -10,7 +10,7 @@ use dsi_engine::{
 };
 use dsp_schema::{
     analysis::{Answer, Compiled, End, Operation, Question, When, Within},
-    policy::{Body, Class, Rule, Selector},
+    policy::{Body, Class, Selector},
 };
 
 use super::{
@@ -54,7 +54,11 @@ pub struct Existing<'a> {
 
 impl<'a> Existing<'a> {
     /// Pairs a policy with the system under `root`.
-    pub fn new(policy: &'a Compiled, root: &'a Root, label_of: fn(&Path) -> Option<ScId>) -> Self {
+    pub(crate) fn new(
+        policy: &'a Compiled,
+        root: &'a Root,
+        label_of: fn(&Path) -> Option<ScId>,
+    ) -> Self {
         Self {
             policy,
             root,
@@ -77,11 +81,11 @@ impl<'a> Existing<'a> {
     }
 
     fn rules(&self) -> impl Iterator<Item = &'a Body> {
-        self.policy.model().rules().iter().map(Rule::body)
+        self.policy.model().rules.iter().map(|rule| &rule.body)
     }
 
     /// The zone whose workload names the unit or the program of a service, or else the service's slice or user.
-    pub fn selects(&self, service: &Service) -> Option<Known> {
+    pub(crate) fn selects(&self, service: &Service) -> Option<Known> {
         let matches = self.rules().filter_map(|rule| match rule {
             // As in the module, a unit takes precedence over a path, and a name over a pattern.
             Body::Workload { zone, selector, .. } => Some((
@@ -145,9 +149,9 @@ impl<'a> Existing<'a> {
     }
 
     /// The zone that the label of a service's program names, or else the zone with the name of the service or its program.
-    pub fn declares(&self, service: &Service, name: &str) -> Option<Known> {
+    pub(crate) fn declares(&self, service: &Service, name: &str) -> Option<Known> {
         let zones = || {
-            let contexts = self.policy.model().contexts().iter();
+            let contexts = self.policy.model().contexts.iter();
             contexts.filter(|context| context.scid == context.last)
         };
         let label = (self.label_of)(&self.root.outer(&service.program));
@@ -188,16 +192,16 @@ impl<'a> Existing<'a> {
     /// Whether a context or a group has this name.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         let model = self.policy.model();
-        let (contexts, groups) = (model.contexts(), model.groups());
+        let (contexts, groups) = (&model.contexts, &model.groups);
         contexts.iter().any(|it| it.name == name) || groups.iter().any(|it| it.name == name)
     }
 
     /// The first ScID from `scid` on that is neither declared nor delegated.
     pub(crate) fn free_scid(&self, mut scid: u32) -> u32 {
         let model = self.policy.model();
-        let (contexts, parts) = (model.contexts(), model.parts());
+        let (contexts, parts) = (&model.contexts, &model.parts);
         let declared = contexts.iter().map(|it| (it.scid.0, it.last.0));
-        let delegated = parts.iter().flat_map(|it| it.zones().runs()).copied();
+        let delegated = parts.iter().flat_map(|it| it.zones.runs()).copied();
         let mut taken: Vec<(u32, u32)> = declared.chain(delegated).collect();
         taken.sort_unstable();
         for (first, last) in taken {
@@ -216,20 +220,20 @@ impl<'a> Existing<'a> {
             Body::SocketLabel {
                 protocol, ports, ..
             } => *protocol == port.ip_protocol() && ports.iter().any(covers),
-            Body::Permission(it) if it.class() == Class::Network && port.ip_protocol() != SCTP => {
+            Body::Permission(it) if it.class == Class::Network && port.ip_protocol() != SCTP => {
                 let mask = if port.is_tcp() { connect } else { !connect };
-                it.ends().target.contains(zone)
-                    && it.ports().iter().any(covers)
-                    && (it.permissions().grant | it.permissions().deny) & mask != 0
+                it.ends.target.contains(zone)
+                    && it.ports.iter().any(covers)
+                    && (it.permissions.grant | it.permissions.deny) & mask != 0
             }
             Body::Access(rule) => {
-                let traffic = rule.traffic();
+                let traffic = &rule.traffic;
                 let ports = match port.protocol {
-                    "tcp" => traffic.tcp(),
-                    "sctp" => traffic.sctp(),
-                    _ => traffic.udp(),
+                    "tcp" => &traffic.tcp,
+                    "sctp" => &traffic.sctp,
+                    _ => &traffic.udp,
                 };
-                rule.to().zones.as_ref().is_some_and(|to| to.contains(zone))
+                rule.to.zones.as_ref().is_some_and(|to| to.contains(zone))
                     && ports.iter().any(covers)
             }
             _ => false,
@@ -237,7 +241,7 @@ impl<'a> Existing<'a> {
     }
 
     /// Whether a rule allows or denies a client access to a port of a zone.
-    pub fn decides(&self, client: ScId, zone: ScId, port: Port) -> bool {
+    pub(crate) fn decides(&self, client: ScId, zone: ScId, port: Port) -> bool {
         let answer = self.answer(client, zone, port);
         // Only the last finding of each case is about the permission; the earlier ones are about hosting rules.
         let mut findings = answer.cases.iter().filter_map(|case| case.findings.last());
@@ -245,7 +249,7 @@ impl<'a> Existing<'a> {
     }
 
     /// Whether a client reaches a port of a zone from everywhere.
-    pub fn allows(&self, client: ScId, zone: ScId, port: Port) -> bool {
+    pub(crate) fn allows(&self, client: ScId, zone: ScId, port: Port) -> bool {
         self.answer(client, zone, port).goes_ahead()
     }
 
@@ -275,8 +279,8 @@ impl<'a> Existing<'a> {
     /// Whether a rule lists an AF_UNIX socket of a zone for any client, or allows or denies it to `default`.
     pub(crate) fn covers_unix(&self, zone: ScId, path: &str) -> bool {
         let lists = |rule: &Body| {
-            matches!(rule, Body::Access(rule) if rule.traffic().unix().iter().any(|it| it == path)
-                && rule.to().zones.as_ref().is_some_and(|to| to.contains(zone)))
+            matches!(rule, Body::Access(rule) if rule.traffic.unix.iter().any(|it| it == path)
+                && rule.to.zones.as_ref().is_some_and(|to| to.contains(zone)))
         };
         if self.rules().any(lists) {
             return true;

@@ -176,7 +176,7 @@ pub(crate) fn propose(
     let listed = &Vec::from_iter(policy.iter().flat_map(|it| it.paths()));
     // A policy without the attribute is strict.
     let inherited = policy
-        .and_then(|it| it.file_mode().or(mode.is_strict().then_some(mode)))
+        .and_then(|it| it.file_mode.or(mode.is_strict().then_some(mode)))
         .filter(|it| *it >= FileMode::Confined);
     let mode_of = |zone| policy.map_or(FileMode::Open, |it| it.file_mode_of(zone));
     let mut zones: BTreeMap<&str, FileAddition> = BTreeMap::new();
@@ -196,7 +196,7 @@ pub(crate) fn propose(
         };
         // What the administrator has listed for a zone is not second-guessed, neither for writing nor for reading.
         let own = || listed.iter().filter(|it| it.1 == scid).map(|it| it.2);
-        let is_enforced = policy.is_some_and(|policy| policy.mode() == Mode::Enforcing)
+        let is_enforced = policy.is_some_and(|policy| policy.mode == Mode::Enforcing)
             && matches!(own_mode, FileMode::Confined | FileMode::Strict);
         // A path that such a zone lacks may have been deleted on purpose.
         if zone.known
@@ -357,6 +357,6 @@ fn obstacle(path: &FilePath, listed: &[(&Rule, ScId, &ListedPath)]) -> Option<St
     let (rule, ..) = private.find(|(.., it)| path.is_within(&it.path))?;
     Some(format!(
         "the rule on line {} makes it private to another zone; list it under write if they share it",
-        rule.line()
+        rule.line
     ))
 }

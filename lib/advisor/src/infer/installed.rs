@@ -45,7 +45,7 @@ pub struct Installed<'a> {
 
 impl<'a> Installed<'a> {
     /// Reads what all services need.
-    pub fn read(root: &'a Root, packages: &'a Packages) -> Result<Self, InferError> {
+    pub(crate) fn read(root: &'a Root, packages: &'a Packages) -> Result<Self, InferError> {
         let mut owners: BTreeMap<FilePath, BTreeSet<&str>> = BTreeMap::new();
         for package in packages.iter() {
             let files = package.files.iter().map(|it| it.as_os_str().as_bytes());
@@ -72,7 +72,7 @@ impl<'a> Installed<'a> {
     }
 
     /// The paths that a service writes. `instances` are those of a template.
-    pub fn paths(
+    pub(crate) fn paths(
         &self,
         service: &Service,
         instances: &[&str],
@@ -102,7 +102,7 @@ impl<'a> Installed<'a> {
     }
 
     /// The entries of /etc that only the service's packages have, or that have its name. They need not exist.
-    pub fn configuration(&self, service: &Service) -> BTreeSet<FilePath> {
+    pub(crate) fn configuration(&self, service: &Service) -> BTreeSet<FilePath> {
         let kin = service.package.as_deref().map(family);
         let entries = self.owners.iter().filter(|(path, of)| {
             path.is_within("/etc")
@@ -123,7 +123,7 @@ impl<'a> Installed<'a> {
     }
 
     /// The path to list for a file that a service has open.
-    pub fn widened(&self, service: &Service, path: FilePath) -> (FilePath, FileRole) {
+    pub(crate) fn widened(&self, service: &Service, path: FilePath) -> (FilePath, FileRole) {
         match own_directory(&path) {
             Some(own) if self.is_own(&own, service) && is_named_after(&own, service) => {
                 (own.clone(), role(&own))

@@ -38,7 +38,12 @@ pub struct Link {
 }
 
 /// Adds the links in a service's private paths to its needs.
-pub fn find(scan: &FileScan, installed: &Installed<'_>, service: &Service, needs: &mut Needs) {
+pub(crate) fn find(
+    scan: &FileScan,
+    installed: &Installed<'_>,
+    service: &Service,
+    needs: &mut Needs,
+) {
     let file_path = |path: &Path| FilePath::new(path.as_os_str().as_bytes()).ok();
     let mut own = BTreeMap::new();
     for (path, role) in needs.paths.iter().filter(|(it, _)| !is_shared(it)) {

@@ -19,7 +19,7 @@ pub struct Packages {
 
 impl Packages {
     /// Reads the package database under a root directory.
-    pub fn read(root: &Root) -> Result<Self, InferError> {
+    pub(crate) fn read(root: &Root) -> Result<Self, InferError> {
         let status = root.read(Path::new(STATUS))?;
         // Where dpkg is only a tool, its database is empty.
         if status.as_ref().is_none_or(String::is_empty)
@@ -79,7 +79,7 @@ impl Packages {
     }
 
     /// The packages, sorted by name.
-    pub fn iter(&self) -> impl Iterator<Item = &Package> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Package> {
         self.all.iter()
     }
 }

@@ -102,7 +102,7 @@ impl Listeners {
     }
 
     /// Adds all ports and sockets of `other`.
-    pub fn extend(&mut self, other: &Self) {
+    pub(crate) fn extend(&mut self, other: &Self) {
         for (port, loopback) in &other.ports {
             self.add_port(*port, *loopback);
         }
@@ -171,7 +171,7 @@ pub(crate) fn socket_inodes(root: &Root, process: &Path) -> Vec<u64> {
 
 /// The listening sockets by inode, each with whether it is bound to loopback. `proc` is /proc, or /proc/PID for that
 /// process's network namespace.
-pub fn sockets(root: &Root, proc: &Path) -> HashMap<u64, (Port, bool)> {
+pub(crate) fn sockets(root: &Root, proc: &Path) -> HashMap<u64, (Port, bool)> {
     let ephemeral = ephemeral(root, Path::new("/proc"));
     let table = |name: &str| {
         root.read(&proc.join(name))

@@ -337,7 +337,7 @@ fn zone_name(unit: &str) -> String {
 }
 
 /// A valid zone name from any text.
-pub fn valid_name(text: &str) -> String {
+pub(crate) fn valid_name(text: &str) -> String {
     let valid = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
     let characters = text.chars().take(MAX_NAME);
     let mut name: String = characters.map(|c| if valid(c) { c } else { '_' }).collect();

@@ -32,7 +32,7 @@ const SETTINGS: [&str; 3] = ["BindReadOnlyPaths", "RootDirectory", "WorkingDirec
 
 /// Adds what a service reads and runs to its needs, which already have the paths that it writes. `code` is what its
 /// processes have mapped as code.
-pub fn find(
+pub(crate) fn find(
     (root, scan): (&Root, &FileScan),
     installed: &Installed<'_>,
     service: &Service,

@@ -157,7 +157,7 @@ pub struct Match {
 
 impl Match {
     /// Finds the recipe for a unit file, on a system with this package database.
-    pub fn of(unit: &str, database: &str) -> Option<Self> {
+    pub(crate) fn of(unit: &str, database: &str) -> Option<Self> {
         let unit = selector(unit);
         let mut recipes = PARSED.iter().filter(|it| it.database == database);
         recipes.find_map(|recipe| {
@@ -183,7 +183,7 @@ impl Match {
     }
 
     /// The paths that the recipe gives to the zone of the recipe `zone`.
-    pub fn paths(&self, zone: &str, homes: &[&str]) -> Vec<(FilePath, FileRole)> {
+    pub(crate) fn paths(&self, zone: &str, homes: &[&str]) -> Vec<(FilePath, FileRole)> {
         let mut paths = Vec::new();
         for (_, path, role) in self.recipe.paths.iter().filter(|(of, ..)| of == zone) {
             let texts = match path.strip_prefix(HOME) {

@@ -53,7 +53,7 @@ struct Member<'a> {
 }
 
 /// Applies the recipes. `services` includes those that the proposal leaves out, which may be in the existing policy.
-pub fn apply(
+pub(crate) fn apply(
     proposal: &mut Proposal,
     services: &[Service],
     existing: Option<&Existing<'_>>,

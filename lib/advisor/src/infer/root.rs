@@ -30,7 +30,7 @@ pub struct Root {
 
 impl Root {
     /// Opens a directory as the root.
-    pub fn open(path: &Path) -> Result<Self, InferError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, InferError> {
         let failed = |source: io::Error| InferError::Read {
             path: path.to_owned(),
             source,
@@ -45,7 +45,7 @@ impl Root {
     }
 
     /// The root directory's path on this system.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
@@ -99,7 +99,7 @@ impl Root {
     }
 
     /// The first `len` bytes of a regular file; `None` if it is missing or not a regular file.
-    pub fn head(&self, path: &Path, len: u64) -> Result<Option<Vec<u8>>, InferError> {
+    pub(crate) fn head(&self, path: &Path, len: u64) -> Result<Option<Vec<u8>>, InferError> {
         let Some(file) = self.plain(path)? else {
             return Ok(None);
         };
@@ -111,13 +111,13 @@ impl Root {
     }
 
     /// The content of a regular file; `None` if it is missing or not a regular file.
-    pub fn read(&self, path: &Path) -> Result<Option<String>, InferError> {
+    pub(crate) fn read(&self, path: &Path) -> Result<Option<String>, InferError> {
         let bytes = self.head(path, MAX_LEN)?;
         Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
     /// Copies a regular file out of the root, to a path on this system. Returns whether the file exists.
-    pub fn copy(&self, path: &Path, to: &Path) -> Result<bool, InferError> {
+    pub(crate) fn copy(&self, path: &Path, to: &Path) -> Result<bool, InferError> {
         let Some(file) = self.plain(path)? else {
             return Ok(false);
         };
@@ -144,7 +144,7 @@ impl Root {
     }
 
     /// The names in a directory, sorted; empty if the directory is missing.
-    pub fn names(&self, path: &Path) -> Result<Vec<String>, InferError> {
+    pub(crate) fn names(&self, path: &Path) -> Result<Vec<String>, InferError> {
         let Some(directory) = self.open_at(path, OFlags::PATH | OFlags::DIRECTORY)? else {
             return Ok(Vec::new());
         };
@@ -174,7 +174,7 @@ impl Root {
     }
 
     /// The target of a symbolic link; `None` if the path is not a link.
-    pub fn link(&self, path: &Path) -> Result<Option<PathBuf>, InferError> {
+    pub(crate) fn link(&self, path: &Path) -> Result<Option<PathBuf>, InferError> {
         let Some(link) = self.open_at(path, OFlags::PATH | OFlags::NOFOLLOW)? else {
             return Ok(None);
         };

@@ -53,7 +53,7 @@ pub(crate) fn listeners(root: &Root, proc: &Path) -> Vec<(u64, (Port, bool))> {
 }
 
 /// The servers of the associations that were not accepted, by the inode of the client's socket.
-pub fn servers(root: &Root, proc: &Path) -> BTreeMap<u64, Vec<Server>> {
+pub(crate) fn servers(root: &Root, proc: &Path) -> BTreeMap<u64, Vec<Server>> {
     let listening = listeners(root, proc);
     let opened = rows(root, &proc.join("net/sctp/assocs"), |row| {
         let [inode, own_port, port, ends @ ..] = row.get(10..)? else {
@@ -77,7 +77,7 @@ pub fn servers(root: &Root, proc: &Path) -> BTreeMap<u64, Vec<Server>> {
 
 /// Lets each zone open the associations that its services have now. Without a rule it could not even create their
 /// sockets. A zone to which the existing policy grants any SCTP gets none.
-pub fn connect(
+pub(crate) fn connect(
     zones: &mut [Zone],
     running: &BTreeMap<String, Listeners>,
     existing: Option<&Existing<'_>>,

@@ -43,7 +43,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub fn of(container: &Container) -> Option<Self> {
+    pub(crate) fn of(container: &Container) -> Option<Self> {
         let namespace = &*container.names.namespace;
         let is_dns = container
             .labels
@@ -91,7 +91,7 @@ pub(crate) fn permissions(capabilities: u64) -> impl Iterator<Item = &'static st
 }
 
 /// Adds the rules between the zones of pods to those that are new.
-pub fn connect(zones: &mut [Zone], kinds: &[Option<Kind>]) {
+pub(crate) fn connect(zones: &mut [Zone], kinds: &[Option<Kind>]) {
     let names = |kind| -> String {
         let zones = zones.iter().zip(kinds).filter(|it| *it.1 == Some(kind));
         zones.flat_map(|(zone, _)| [" ", &zone.name]).collect()

@@ -83,7 +83,7 @@ pub struct Unit(Vec<(String, String, String)>);
 
 impl Unit {
     /// Parses a unit file according to systemd.syntax(7). Like systemd, this skips lines that are not settings.
-    pub fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let mut unit = Self::default();
         let mut section = String::new();
         let mut begun: Option<String> = None;
@@ -125,7 +125,7 @@ impl Unit {
     }
 
     /// The values of a list setting. An empty value resets the list.
-    pub fn list(&self, section: &str, name: &str) -> Vec<&str> {
+    pub(crate) fn list(&self, section: &str, name: &str) -> Vec<&str> {
         let mut values = Vec::new();
         for (of, setting, value) in &self.0 {
             if (of.as_str(), setting.as_str()) == (section, name) {
@@ -140,12 +140,12 @@ impl Unit {
     }
 
     /// The value of a setting whose last assignment wins.
-    pub fn last(&self, section: &str, name: &str) -> Option<&str> {
+    pub(crate) fn last(&self, section: &str, name: &str) -> Option<&str> {
         self.list(section, name).last().copied()
     }
 
     /// Whether a boolean setting is true.
-    pub fn on(&self, section: &str, name: &str) -> bool {
+    pub(crate) fn on(&self, section: &str, name: &str) -> bool {
         let value = self.last(section, name).map(str::to_ascii_lowercase);
         matches!(
             value.as_deref(),
@@ -208,7 +208,7 @@ pub(crate) fn is_called(unit: &str, name: &str) -> bool {
 
 /// All services, by the name of their units, with those of the `instances` whose templates are installed. A one-shot
 /// service can have a zone only if it is among the `chosen`.
-pub fn services(
+pub(crate) fn services(
     root: &Root,
     packages: &Packages,
     chosen: &[String],

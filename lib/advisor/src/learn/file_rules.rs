@@ -106,7 +106,7 @@ impl FileLearner {
         }
         let mut files =
             files::unpack("proposal", &proposal.source).map_err(|_| ProposalError::NoPlace)?;
-        let defaults = proposal.policy.model().defaults();
+        let defaults = proposal.policy.model().defaults;
         let declared = files
             .iter()
             .map(|it| zone_names(&encoding::decode("", &it.bytes).unwrap_or_default()));

@@ -302,7 +302,7 @@ fn a_zone_of_an_included_file_learns_only_delegated_paths() {
 #[test]
 fn a_file_rule_has_its_text_and_cannot_be_replaced_by_flows() {
     let policy = named(POLICY.as_bytes());
-    let id = policy.policy.model().paths().next().unwrap().0.id();
+    let id = policy.policy.model().paths().next().unwrap().0.id;
     assert!(texts(&policy)[&id].starts_with("<files id=\"data\""));
     let replace = |name: &str| without(&policy, &[name.to_owned()]);
     assert_eq!(
@@ -312,9 +312,11 @@ fn a_file_rule_has_its_text_and_cannot_be_replaced_by_flows() {
     assert_eq!(
         named(&replace("queries").unwrap())
             .policy
-            .files()
+            .model()
             .rules
-            .len(),
+            .iter()
+            .filter(|rule| rule.body.kind() == "files")
+            .count(),
         1
     );
 }

@@ -19,8 +19,8 @@ type Network = (IpAddr, u8);
 fn networks(rule: &Body) -> Vec<Network> {
     match rule {
         Body::Access(rule) if rule.has_names() => Vec::new(),
-        Body::Access(rule) => [&rule.from().networks[..], &rule.to().networks].concat(),
-        Body::Permission(rule) => rule.networks().to_vec(),
+        Body::Access(rule) => [&rule.from.networks[..], &rule.to.networks].concat(),
+        Body::Permission(rule) => rule.networks.to_vec(),
         _ => Vec::new(),
     }
 }
@@ -65,10 +65,10 @@ pub fn warnings(asked: &NamedPolicy, nodes: &[v1::Node]) -> Vec<Warning> {
         }));
     }
     addresses.sort_unstable();
-    let mut found = asked.policy.model().rules().iter().filter_map(|rule| {
-        networks(rule.body()).into_iter().find_map(|network| {
+    let mut found = asked.policy.model().rules.iter().filter_map(|rule| {
+        networks(&rule.body).into_iter().find_map(|network| {
             let node = covered(network, &addresses).or_else(|| overlapped(network, &routed))?;
-            Some((rule.id(), network, node))
+            Some((rule.id, network, node))
         })
     });
     let warning = |message| {

@@ -36,10 +36,10 @@ fn selects_login(selector: &Selector) -> bool {
 
 /// The workloads that select a login service: rule number, zone and selector.
 fn workloads(asked: &NamedPolicy) -> impl Iterator<Item = (u32, ScId, &Selector)> {
-    let rules = asked.policy.model().rules().iter();
-    rules.filter_map(|rule| match rule.body() {
+    let rules = asked.policy.model().rules.iter();
+    rules.filter_map(|rule| match &rule.body {
         Body::Workload { zone, selector, .. } if selects_login(selector) => {
-            Some((rule.id(), *zone, &**selector))
+            Some((rule.id, *zone, &**selector))
         }
         _ => None,
     })

@@ -9,8 +9,8 @@ use crate::policy::NamedPolicy;
 /// The warning for a cluster that is not set up for Kubernetes; `None` if the policy selects no pod.
 pub fn unknown_networks(asked: &NamedPolicy) -> Option<Warning> {
     let selects_pods = |body: &Body| matches!(body, Body::Container { selector, .. } if !selector.view().namespace.is_empty());
-    let mut rules = asked.policy.model().rules().iter();
-    rules.any(|it| selects_pods(it.body())).then(|| Warning {
+    let mut rules = asked.policy.model().rules.iter();
+    rules.any(|it| selects_pods(&it.body)).then(|| Warning {
         code: "pod-network-unknown",
         message: format!(
             "{} selects pods, but the cluster is not set up for Kubernetes: pods of other nodes and Services may count as \

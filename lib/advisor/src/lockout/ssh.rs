@@ -325,7 +325,7 @@ mod tests {
     const OUTSIDE_TO_22: &str = "<network_permission><source_ScID>outside</source_ScID><target_ScID>default</target_ScID>\
                                  <port>22</port><grant>connect</grant></network_permission>";
 
-    pub fn lacks(connection: &str, scid: u32, rules: &str) -> Vec<MissingAccess> {
+    pub(crate) fn lacks(connection: &str, scid: u32, rules: &str) -> Vec<MissingAccess> {
         let ssh_session = ssh_session(connection, Some(scid)).unwrap();
         let (taken, never) = ssh_session.lacks(&asked("enforcing", rules), None);
         assert_eq!(never, []);

@@ -48,18 +48,15 @@ struct Zones {
 impl Zones {
     fn of(policy: &Policy) -> Self {
         let mut selectors = BTreeMap::<_, BTreeSet<_>>::new();
-        for rule in policy.rules() {
-            let (zone, selector) = match rule.body() {
+        for rule in &policy.rules {
+            let (zone, selector) = match &rule.body {
                 Body::Workload { zone, selector, .. } => (zone, format!("{selector:?}")),
                 Body::Container { zone, selector, .. } => (zone, format!("{selector:?}")),
                 _ => continue,
             };
             selectors.entry(zone.0).or_default().insert(selector);
         }
-        let ends = policy
-            .contexts()
-            .iter()
-            .flat_map(|it| [it.scid.0, it.last.0]);
+        let ends = policy.contexts.iter().flat_map(|it| [it.scid.0, it.last.0]);
         Self {
             names: policy.names(),
             ends: ends.collect(),

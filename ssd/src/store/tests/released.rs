@@ -121,7 +121,7 @@ async fn check_server(release: &Release, root: &Path, name: &str) -> Vec<String>
             "policy {version}"
         );
         let model = Policy::parse_stored("policy", &files.source, &files.image).unwrap();
-        assert_eq!(model.defaults(), Defaults::Former);
+        assert_eq!(model.defaults, Defaults::Former);
         Compiled::of_signed(model, files.image.clone()).unwrap();
     }
     if release.store_format >= format::KEY_REPORTS {

@@ -106,7 +106,7 @@ impl Content {
         Step::Stored {
             version: bundle.version,
             mode: mode_name(&self.document),
-            rules: self.document.rules().len(),
+            rules: self.document.rules.len(),
             image_bytes: bundle.image.len(),
             warnings: self
                 .document

@@ -316,11 +316,11 @@ pub fn compare(pair: &Pair<'_>, found: &PolicyDifference) -> DiffReport {
             .collect(),
         lines: pair.lines(words, &decisions, &nodes),
         settings: Vec::new(),
-        incomplete: found.is_incomplete(),
+        incomplete: found.incomplete,
         recorded: None,
         live_flows: None,
     };
-    for change in found.changes() {
+    for change in &found.changes {
         let report = &mut report;
         match change {
             // These are listed above, because several can share a line.

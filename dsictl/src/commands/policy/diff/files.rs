@@ -79,7 +79,6 @@ pub fn add(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport, chan
     let (zone, modes) = match &change.subject {
         FileSubject::Zone(zone) => (Some(*zone), Vec::new()),
         FileSubject::Others(modes) => (None, modes.iter().map(|it| it.name()).collect()),
-        _ => (None, Vec::new()),
     };
     let who = match zone {
         Some(zone) => words.zone(zone),

@@ -271,10 +271,10 @@ fn a_comparison_lists_exactly_the_changed_outcomes_that_a_rule_with_sctp_covers(
             before = Compiled::of(Policy::parse(NAME, old.text().as_bytes()).unwrap()).unwrap();
         }
         let found = PolicyDifference::between(&before, &after);
-        assert!(!found.is_incomplete());
+        assert!(!found.incomplete);
         for it in &all {
             let [client, server] = it.peers().map(|it| it.scid);
-            let listed = found.changes().iter().filter_map(|change| {
+            let listed = found.changes.iter().filter_map(|change| {
                 let PolicyChange::Association(change) = change else {
                     return None;
                 };

@@ -100,7 +100,7 @@ struct Pod {
 
 impl Pods {
     /// Reads only what selects a zone. A pod's other fields cannot change the result, so they are not checked.
-    pub fn read(objects: &[Field<'_>]) -> Result<Self, ImportError> {
+    pub(crate) fn read(objects: &[Field<'_>]) -> Result<Self, ImportError> {
         let mut pods = BTreeMap::new();
         for object in objects {
             let (metadata, status) = (object.require("metadata")?, object.get("status"));
@@ -131,11 +131,11 @@ impl Pods {
         Ok(Self(pods))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn check(&self, policy: &Compiled, running: &[RunningContainer<'_>]) -> PodCheck {
+    pub(crate) fn check(&self, policy: &Compiled, running: &[RunningContainer<'_>]) -> PodCheck {
         let (mut moved, mut found) = (BTreeSet::new(), BTreeSet::new());
         let spell = |zone: ScId| policy.names().spell_context(zone.0);
         // A pod's sandbox has no name, and runs no program of the pod.

@@ -25,7 +25,7 @@ pub(super) struct Section<'a> {
 
 impl<'a> Section<'a> {
     /// `source` must be a valid policy, whose size and depth are therefore bounded.
-    pub fn of(name: &'a str, source: &[u8]) -> Result<Self, ImportError> {
+    pub(crate) fn of(name: &'a str, source: &[u8]) -> Result<Self, ImportError> {
         let invalid = |message: String| error(name, 1, message);
         let files = input::files::unpack(name, source).map_err(|it| invalid(it.to_string()))?;
         let main = files.first().map_or(&[][..], |it| &it.bytes);
@@ -65,7 +65,7 @@ impl<'a> Section<'a> {
         })
     }
 
-    pub fn compile(&self) -> Result<NamedPolicy, ImportError> {
+    pub(crate) fn compile(&self) -> Result<NamedPolicy, ImportError> {
         let resolvers = match self.resolvers.is_empty() {
             true => String::new(),
             false => format!(" resolvers=\"{}\"", self.resolvers.join(" ")),

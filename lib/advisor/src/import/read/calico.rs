@@ -58,7 +58,7 @@ struct NetworkSet<'a> {
 }
 
 impl<'a> Catalog<'a> {
-    pub fn of(objects: &[Object<'a>]) -> Result<Self, ImportError> {
+    pub(crate) fn of(objects: &[Object<'a>]) -> Result<Self, ImportError> {
         let mut tiers = HashMap::from([
             (ADMIN_TIER, (1e3, false)),
             (DEFAULT_TIER, (1e6, true)),

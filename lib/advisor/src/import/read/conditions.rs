@@ -203,11 +203,11 @@ impl Reader<'_> {
 pub(super) struct PortList([Vec<Range>; 4]);
 
 impl PortList {
-    pub fn add(&mut self, protocols: &[usize], range: Option<Range>) {
+    pub(crate) fn add(&mut self, protocols: &[usize], range: Option<Range>) {
         protocols.iter().for_each(|it| self.0[*it].extend(range));
     }
 
-    pub fn finish(self) -> Ports {
+    pub(crate) fn finish(self) -> Ports {
         Ports::new(self.0)
     }
 }

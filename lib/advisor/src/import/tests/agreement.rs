@@ -12,7 +12,7 @@ use super::{
     generator::{self, PORTS},
     run,
 };
-use crate::import::Options;
+use crate::import::Settings;
 
 fn end(compiled: &Compiled, endpoint: &Endpoint) -> End<'static> {
     let peer = match &endpoint.host {
@@ -35,10 +35,10 @@ fn end(compiled: &Compiled, endpoint: &Endpoint) -> End<'static> {
 fn compare(seed: u64) -> [usize; 2] {
     let rng = &mut Rng::with_seed(seed);
     let case = generator::case(rng);
-    let options = Options {
-        namespace: None,
+    let options = Settings {
         allow_from_nodes: rng.u8(..4) == 0,
         allow_within_zones: rng.u8(..4) == 0,
+        ..Settings::default()
     };
     let imported = run(&case.text, &options)
         .unwrap_or_else(|error| panic!("seed {seed}: {error}\n{}", case.text));

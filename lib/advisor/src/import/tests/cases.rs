@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use super::{
     compile,
     engine::{self, End},
-    run_with,
+    run,
 };
-use crate::import::{Options, Settings};
+use crate::import::Settings;
 
 const NAMESPACES: [&str; 4] = ["w", "x", "y", "z"];
 const PODS: [&str; 3] = ["a", "b", "c"];
@@ -97,11 +97,13 @@ impl Case {
     fn settings(&self) -> Settings {
         let has = |option: &str| self.options.iter().any(|it| it == option);
         let network = |text: &str| Vec::from_iter(has("networks").then(|| text.parse().unwrap()));
-        Settings::new(Options::default())
-            .pod_networks(&network("10.244.0.0/16"))
-            .node_networks(&network("172.18.0.0/16"))
-            .allow_subdomains(has("subdomains"))
-            .allow_any_request(has("any-request"))
+        Settings {
+            pod_networks: network("10.244.0.0/16"),
+            node_networks: network("172.18.0.0/16"),
+            allow_subdomains: has("subdomains"),
+            allow_any_request: has("any-request"),
+            ..Settings::default()
+        }
     }
 
     /// The expected verdict for each client, server and service. A pod's connections to itself are left out.
@@ -153,8 +155,8 @@ impl Case {
     /// Returns the number of verdicts.
     fn check(&self, api: Api) -> usize {
         let name = &self.name;
-        let imported = run_with(&self.input(api), &self.settings())
-            .unwrap_or_else(|it| panic!("{name}: {it}"));
+        let imported =
+            run(&self.input(api), &self.settings()).unwrap_or_else(|it| panic!("{name}: {it}"));
         let (compiled, table, document) = (compile(&imported), self.table(), &imported.document);
         let gaps = imported
             .remarks

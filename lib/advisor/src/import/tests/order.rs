@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use super::{
     compare_generated, compile,
     engine::{self, End},
-    run_with,
+    run,
 };
-use crate::import::{Options, Settings};
+use crate::import::Settings;
 
 /// A selector, and its meaning for a pod's namespace and label `app`.
 type Selector = (&'static str, fn(&str, &str) -> bool);
@@ -209,11 +209,12 @@ fn compare(seed: u64) -> [usize; 2] {
         }
     }
     let text = Value::from(objects).to_string();
-    let settings = Settings::new(Options::default())
-        .pod_networks(&["10.244.0.0/16".parse().unwrap()])
-        .node_networks(&["172.18.0.0/16".parse().unwrap()]);
-    let imported =
-        run_with(&text, &settings).unwrap_or_else(|it| panic!("seed {seed}: {it}\n{text}"));
+    let settings = Settings {
+        pod_networks: vec!["10.244.0.0/16".parse().unwrap()],
+        node_networks: vec!["172.18.0.0/16".parse().unwrap()],
+        ..Settings::default()
+    };
+    let imported = run(&text, &settings).unwrap_or_else(|it| panic!("seed {seed}: {it}\n{text}"));
     let compiled = compile(&imported);
     let endpoint = |pod, peer, address: &str, name| {
         let address: IpAddr = address.parse().unwrap();

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Policies of Cilium, Calico and the administrator's APIs that are invalid, too large, or cannot be imported.
 
-use super::{error, run_with, translate};
+use super::{error, run, translate};
 use crate::import::Settings;
 
 const CILIUM: &str = "cilium.io/v2, kind: CiliumNetworkPolicy";
@@ -195,7 +195,11 @@ fn a_refused_policy_can_be_left_out_on_request() {
     ] {
         let text = format!("{good}{bad}");
         assert!(error(&text).contains(expected), "{}", error(&text));
-        let imported = run_with(&text, &Settings::default().skip(&[name.into()])).unwrap();
+        let settings = Settings {
+            skipped: [name.into()].into(),
+            ..Settings::default()
+        };
+        let imported = run(&text, &settings).unwrap();
         assert_eq!(imported.policies, 1);
         assert!(
             imported.remarks.widened[0]

@@ -33,7 +33,7 @@ pub(super) struct Condition<'a> {
 
 impl<'a> Condition<'a> {
     /// Reads `selector`, `notSelector` or `namespaceSelector`; `None` if it is absent or empty.
-    pub fn of(parent: Field<'a>, name: &str) -> Result<Option<Self>, ImportError> {
+    pub(crate) fn of(parent: Field<'a>, name: &str) -> Result<Option<Self>, ImportError> {
         let Some(field) = text(parent, name)? else {
             return Ok(None);
         };
