@@ -7,31 +7,23 @@
 //!                                                                 view ──analysis──▶ answers, differences
 //! ```
 //!
-//! An [`IncrementalPolicy`] gives the same model of a changed document as [`Policy::parse`] does, and parses only the changes.
+//! An [`IncrementalPolicy`] gives the same model of a changed document as [`Policy::parse_stored`] does, and parses only the changes.
 //!
 //! All functions are pure: nothing here reads a file, a clock or the network, and equal input gives equal bytes.
 
 pub mod analysis;
 mod bloom;
 mod check;
-mod compat;
 pub mod compile;
-mod derived;
 pub mod diagnostics;
 pub mod input;
 mod language;
 mod parse;
 pub mod policy;
-pub mod text;
+mod text;
 
-#[doc(hidden)]
-pub use compat::aliases::*;
-pub use compat::diagnostic::Diagnostic;
-pub use compat::document::Document;
-pub use compat::functions::{IncrementalParser, compile, compile_for_boot, parse, warnings};
-pub use compat::model::{self, Dsp, Rule, RuleBody};
 pub use compile::{CompileError, CompileInput};
-pub use diagnostics::{DiagnosticKind, Diagnostics, Position, Source};
+pub use diagnostics::{Diagnostics, Position, Source};
 pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, UNSELECTED, XSD};
 pub use parse::IncrementalPolicy;
 pub use policy::{Defaults, Names, Nodes, Policy, Zones};

@@ -11,7 +11,6 @@ use dsi_engine::{Mode, ScId};
 
 /// One difference between two policies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PolicyChange {
     /// An attribute of the document. If it is `default`, every decision that no rule of either policy makes differs too.
     Setting(Setting),
@@ -34,15 +33,14 @@ pub enum PolicyChange {
     File(FileChange),
 }
 
-/// Adds one kind of differences between two policies.
-pub(crate) type Compare = fn(&Compiled, &Compiled, &mut PolicyDifference);
-
 /// All that differs between two policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PolicyDifference {
-    pub(crate) changes: Vec<PolicyChange>,
-    pub(crate) incomplete: bool,
+    /// The differences, in the order of their kinds.
+    pub changes: Vec<PolicyChange>,
+    /// Whether the comparison has stopped early, so that more may differ than is listed. Rules that cross each other make
+    /// a number of cases that is quadratic in the size of the documents.
+    pub incomplete: bool,
 }
 
 impl PolicyDifference {
@@ -57,11 +55,7 @@ impl PolicyDifference {
             decisions::compare_associations,
             files::compare,
         ];
-        Self::of(&kinds, before, after)
-    }
 
-    /// The same, for only some kinds of differences.
-    pub(crate) fn of(kinds: &[Compare], before: &Compiled, after: &Compiled) -> Self {
         let mut found = Self::default();
         for compare in kinds {
             compare(before, after, &mut found);
@@ -73,11 +67,6 @@ impl PolicyDifference {
         self.changes.extend(changes);
     }
 
-    /// The differences, in the order of their kinds.
-    pub fn changes(&self) -> &[PolicyChange] {
-        &self.changes
-    }
-
     /// Those that are a [`PolicyChange::Decision`].
     pub fn decisions(&self) -> Vec<Change> {
         let decisions = self.changes.iter().filter_map(|it| match it {
@@ -85,12 +74,6 @@ impl PolicyDifference {
             _ => None,
         });
         decisions.collect()
-    }
-
-    /// Whether the comparison has stopped early, so that more may differ than is listed. Rules that cross each other make
-    /// a number of cases that is quadratic in the size of the documents.
-    pub const fn is_incomplete(&self) -> bool {
-        self.incomplete
     }
 }
 

@@ -10,22 +10,8 @@ use super::question::Question;
 use super::set::Set;
 use crate::input::files;
 use crate::policy::{Body, Class, Permission};
-use crate::text::is_unprintable;
+use dsi_engine::text::escape_unprintable;
 use dsi_engine::{NetworkPermission, Reason, ScId};
-
-/// Describes a rule by its element, name, location and comment.
-pub(crate) fn rule_called(
-    kind: &str,
-    name: Option<&str>,
-    (file, line): (&str, usize),
-    comment: Option<&str>,
-) -> String {
-    let id = name.map_or_else(String::new, |id| format!(" \"{id}\""));
-    let comment = comment.map_or_else(String::new, |text| format!(": {text}"));
-    let text = format!("{kind}{id} ({file}:{line}){comment}");
-    // The policy's author wrote the comment, which could forge a line or control the terminal.
-    text.replace(is_unprintable, "?")
-}
 
 impl Compiled {
     /// A rule in words. `file` is what the main document is called.
@@ -35,14 +21,19 @@ impl Compiled {
         };
         let name = match &rule.body {
             Body::Zone { zone, .. } => self.names.context(zone.0),
-            _ => rule.xml_id(),
+            _ => rule.xml_id.as_deref(),
         };
         let part = self
             .model
             .part(rule)
             .map(|part| files::beside(file, &part.name));
-        let place = (part.as_deref().unwrap_or(file), rule.line);
-        rule_called(rule.body.kind(), name, place, rule.comment.as_deref())
+        let file = part.as_deref().unwrap_or(file);
+        let id = name.map_or_else(String::new, |id| format!(" \"{id}\""));
+        let comment = rule.comment.as_ref();
+        let comment = comment.map_or_else(String::new, |text| format!(": {text}"));
+        let text = format!("{}{id} ({file}:{}){comment}", rule.body.kind(), rule.line);
+        // The policy's author wrote the comment, which could forge a line or control the terminal.
+        escape_unprintable(&text)
     }
 
     /// Whether the answer depends on the process's unit, cgroup or user.

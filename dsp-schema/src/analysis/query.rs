@@ -7,7 +7,6 @@ use super::question::{Question, When, Within};
 
 /// What a [`Query`] asks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Topic {
     /// A permission, or where a process runs.
     Access(Question),
@@ -22,58 +21,24 @@ pub enum Topic {
 
 /// A question, with all that limits it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Query {
-    pub(crate) topic: Topic,
-    pub(crate) when: When,
-    pub(crate) within: Within,
-}
-
-impl Query {
     /// What is asked.
-    pub const fn topic(&self) -> &Topic {
-        &self.topic
-    }
-
+    pub topic: Topic,
     /// The phase, time and process that the question is limited to.
-    pub const fn when(&self) -> &When {
-        &self.when
-    }
-
+    pub when: When,
     /// The sets, host and node that the question is limited to.
-    pub const fn within(&self) -> &Within {
-        &self.within
-    }
+    pub within: Within,
 }
 
 /// A line of a file of expectations.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExpectedAnswer {
-    pub(crate) line: usize,
-    pub(crate) text: String,
-    pub(crate) allowed: bool,
-    pub(crate) query: Query,
-}
-
-impl ExpectedAnswer {
     /// The line number.
-    pub const fn line(&self) -> usize {
-        self.line
-    }
-
+    pub line: usize,
     /// The line as it was written, without comments.
-    pub fn text(&self) -> &str {
-        &self.text
-    }
-
+    pub text: String,
     /// Whether the access is expected to be allowed.
-    pub const fn is_allowed(&self) -> bool {
-        self.allowed
-    }
-
+    pub allowed: bool,
     /// The question.
-    pub const fn query(&self) -> &Query {
-        &self.query
-    }
+    pub query: Query,
 }

@@ -3,8 +3,8 @@
 
 use super::report::{Diagnostics, Report};
 use super::source::{Position, Source};
-use crate::text::{escape_unprintable, is_unprintable};
 use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};
+use dsi_engine::text::{escape_unprintable, is_unprintable};
 use std::ops::Range;
 
 /// Renders all diagnostics, with colours if `color` is set.
@@ -114,7 +114,7 @@ mod tests {
             "\n<DSP xmlns=\"{}\" mode=\"on\">{lead}<b/></DSP>",
             crate::NAMESPACE
         );
-        let faults = crate::parse("one-line.xml", text.as_bytes()).unwrap_err();
+        let faults = crate::Policy::parse("one-line.xml", text.as_bytes()).unwrap_err();
         let shown = render(&faults, false);
         // Only 100 errors are kept. The last is at the 99th <a> element, because one error is about the `mode`
         // attribute.

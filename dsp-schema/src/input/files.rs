@@ -114,7 +114,7 @@ fn line(bytes: &[u8]) -> Option<(&str, &[u8])> {
 }
 
 /// Whether a path stays below the directory that it starts in, whatever system reads it.
-pub fn is_href(text: &str) -> bool {
+pub(crate) fn is_href(text: &str) -> bool {
     let part = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
             && part
@@ -125,7 +125,7 @@ pub fn is_href(text: &str) -> bool {
 }
 
 /// The names of the files that a main document includes, so that the caller can read them. The list is empty if the
-/// document is invalid, which [`parse`](crate::parse()) reports.
+/// document is invalid, which [`Policy::parse`](crate::Policy::parse) reports.
 pub fn includes(bytes: &[u8]) -> Vec<String> {
     let Ok(text) = encoding::decode("", bytes) else {
         return Vec::new();

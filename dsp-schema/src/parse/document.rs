@@ -2,18 +2,21 @@
 //! The stages of a full parse: unpack the files, decode them, parse the XML, read the elements, and check the rules
 //! against each other.
 
-use super::reader::{CURRENT, Declared, Edition, Reader};
+use super::reader::{Declared, Reader};
 use super::root::Outline;
 use crate::check::{self, Size};
-use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Position, Report, Source};
-use crate::input::encoding;
-use crate::input::files::{self, File};
+use crate::diagnostics::{Collector, Diagnostics, Position, Problem, Report, Source};
+use crate::input::files::{self, File, PackError};
 use crate::input::xml::{self, MAX_NODES, Unread};
+use crate::input::{encoding, stored};
 use crate::language::MAX_SOURCE_LEN;
 use crate::policy::{Defaults, Policy};
 use crate::text::is_no_break_space;
 use sha2::{Digest, Sha256};
 use std::ops::Range;
+
+/// Splits a new or a stored source into its files.
+type Unpack = fn(&str, &[u8]) -> Result<Vec<File>, PackError>;
 
 impl Policy {
     /// Parses and checks a document, or several files that [`pack`](crate::input::files::pack) has packed. `name` is the
@@ -24,21 +27,21 @@ impl Policy {
 
     /// Parses the source of a policy that was signed as `image`, and gives it the meaning that it has there.
     pub fn parse_stored(name: &str, bytes: &[u8], image: &[u8]) -> Result<Self, Diagnostics> {
-        Self::parse_with(name, bytes, Defaults::of_image(image))
+        Self::read(name, bytes, Defaults::of_image(image), stored::unpack)
     }
 
     /// As [`Self::parse`], with the defaults of another policy.
     pub fn parse_with(name: &str, bytes: &[u8], defaults: Defaults) -> Result<Self, Diagnostics> {
-        Self::parse_edition(name, bytes, CURRENT, defaults)
+        Self::read(name, bytes, defaults, files::unpack)
     }
 
-    pub(crate) fn parse_edition(
+    fn read(
         name: &str,
         bytes: &[u8],
-        edition: Edition,
         defaults: Defaults,
+        unpack: Unpack,
     ) -> Result<Self, Diagnostics> {
-        let (mut policy, ..) = checked(name, bytes, edition, defaults)?;
+        let (mut policy, ..) = checked(name, bytes, defaults, unpack)?;
         policy.source_sha256 = Sha256::digest(bytes).into();
         Ok(policy)
     }
@@ -48,21 +51,17 @@ impl Policy {
 pub(super) fn checked(
     name: &str,
     bytes: &[u8],
-    edition: Edition,
+
     defaults: Defaults,
+    unpack: Unpack,
 ) -> Result<(Policy, Setting, Size), Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
-        return Err(refuse(
-            name,
-            "",
-            DiagnosticKind::TooLarge { len: bytes.len() },
-            0..0,
-        ));
+        return Err(refuse(name, "", Problem::too_large(bytes.len()), 0..0));
     }
-    let Ok(files) = files::unpack(name, bytes) else {
-        return Err(refuse(name, "", DiagnosticKind::BadFiles, 0..0));
+    let Ok(files) = unpack(name, bytes) else {
+        return Err(refuse(name, "", Problem::bad_files(), 0..0));
     };
-    let mut draft = draft(name, &files, edition, defaults)?;
+    let mut draft = draft(name, &files, defaults)?;
     if let Some(policy) = draft.policy {
         let size = check::errors(&policy, &mut draft.faults);
         if draft.faults.is_empty() {
@@ -72,8 +71,8 @@ pub(super) fn checked(
     Err(Diagnostics::new(draft.source, draft.faults))
 }
 
-fn refuse(name: &str, text: &str, kind: DiagnosticKind, span: Range<usize>) -> Diagnostics {
-    Diagnostics::new(Source::new(name, text), vec![Report::of(kind, span)])
+fn refuse(name: &str, text: &str, problem: Problem, span: Range<usize>) -> Diagnostics {
+    Diagnostics::new(Source::new(name, text), vec![problem.at(span)])
 }
 
 /// A document whose rules have been parsed, but not yet checked against each other.
@@ -92,12 +91,7 @@ pub(super) struct Setting {
 }
 
 /// Parses the files. `Err` if one of them is not XML.
-pub(super) fn draft(
-    name: &str,
-    files: &[File],
-    edition: Edition,
-    defaults: Defaults,
-) -> Result<Draft, Diagnostics> {
+pub(super) fn draft(name: &str, files: &[File], defaults: Defaults) -> Result<Draft, Diagnostics> {
     let mut texts = Vec::new();
     for (label, file) in files::labels(name, files).zip(files) {
         let text = encoding::decode(&label, &file.bytes)?;
@@ -127,7 +121,7 @@ pub(super) fn draft(
     if !faults.is_empty() {
         return Err(Diagnostics::new(source, faults));
     }
-    let mut reader = Reader::new(&source, edition, defaults);
+    let mut reader = Reader::new(&source, defaults);
     let (policy, outline) = reader.policy(&documents, files).unzip();
     let setting = Setting {
         declared: reader.declared,
@@ -155,8 +149,10 @@ fn syntax_error(source: &Source, file: usize, error: &roxmltree::Error) -> Repor
         .next()
         .map_or(start, |c| start + c.len_utf8());
     if source.text()[start..].starts_with(is_no_break_space) {
-        return Report::of(DiagnosticKind::NoBreakSpace, start..end);
+        let message = "no-break space where XML needs an ordinary space";
+        let help = "replace it with a space; it usually comes from text copied out of a web page";
+        return Problem::new("no-break-space", message, help).at(start..end);
     }
     let message = xml::message(error);
-    Report::of(DiagnosticKind::Syntax { message }, start..end)
+    Problem::syntax(&message).at(start..end)
 }

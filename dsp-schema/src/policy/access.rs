@@ -11,46 +11,31 @@ use std::net::IpAddr;
 
 /// An `<allow>` or a `<deny>`. Its lists are sorted and free of repetitions, so equal rules compare equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Access {
-    pub(crate) allow: bool,
-    pub(crate) from: Peers,
-    pub(crate) to: Peers,
-    pub(crate) from_nodes: Nodes,
-    pub(crate) to_nodes: Nodes,
+    /// Whether the rule is an `<allow>`; otherwise it is a `<deny>`.
+    pub allow: bool,
+    /// The clients.
+    pub from: Peers,
+    /// The servers.
+    pub to: Peers,
+    /// The nodes of the clients.
+    pub from_nodes: Nodes,
+    /// The nodes of the servers.
+    pub to_nodes: Nodes,
     /// The host names and wildcards, in ASCII and in lower case. With names, `to` has no zones, and may have networks
     /// beside all of `outside`.
-    pub(crate) names: Vec<String>,
-    pub(crate) traffic: Traffic,
+    pub names: Vec<String>,
+    /// The protocols, ports and sockets.
+    pub traffic: Traffic,
     /// Whether the rule is a `<deny>` without traffic attributes that also covers AF_UNIX sockets, processes and other
     /// IP protocols between its zones. Under the former defaults, none does.
-    pub(crate) closes_all: bool,
+    pub closes_all: bool,
 }
 
 impl Access {
-    /// Whether the rule is an `<allow>`; otherwise it is a `<deny>`.
-    pub const fn is_allow(&self) -> bool {
-        self.allow
-    }
-
-    /// The clients.
-    pub const fn from(&self) -> &Peers {
-        &self.from
-    }
-
-    /// The servers.
-    pub const fn to(&self) -> &Peers {
-        &self.to
-    }
-
     /// Whether the rule covers only the addresses of some host names.
     pub const fn has_names(&self) -> bool {
         !self.names.is_empty()
-    }
-
-    /// The protocols, ports and sockets.
-    pub const fn traffic(&self) -> &Traffic {
-        &self.traffic
     }
 }
 
@@ -67,7 +52,7 @@ pub struct Peers {
 
 impl Peers {
     /// Whether this end includes anything outside the cluster.
-    pub fn has_outside(&self) -> bool {
+    pub(crate) fn has_outside(&self) -> bool {
         self.outside || !self.networks.is_empty()
     }
 
@@ -80,46 +65,25 @@ impl Peers {
 
 /// The services that an [`Access`] covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Traffic {
-    pub(crate) tcp: Vec<PortRange>,
-    pub(crate) udp: Vec<PortRange>,
-    pub(crate) sctp: Vec<PortRange>,
+    /// Ranges of the server's TCP ports, neither overlapping nor adjacent.
+    pub tcp: Vec<PortRange>,
+    /// The same for UDP.
+    pub udp: Vec<PortRange>,
+    /// The same for SCTP.
+    pub sctp: Vec<PortRange>,
     /// Whether the rule covers ping (ICMP echo).
-    pub(crate) echo: bool,
-    pub(crate) unix: Vec<String>,
-    pub(crate) protocols: BTreeSet<u8>,
+    pub echo: bool,
+    /// Names of AF_UNIX sockets, with `/var/run/` spelled `/run/`.
+    pub unix: Vec<String>,
+    /// The numbers of other IP protocols.
+    pub protocols: BTreeSet<u8>,
 }
 
 impl Traffic {
     /// Whether the rule names no service, and so covers all TCP, UDP and ping.
     pub(crate) fn is_all(&self) -> bool {
         *self == Self::default()
-    }
-
-    /// Ranges of the server's TCP ports, neither overlapping nor adjacent.
-    pub fn tcp(&self) -> &[PortRange] {
-        &self.tcp
-    }
-
-    /// The same for UDP.
-    pub fn udp(&self) -> &[PortRange] {
-        &self.udp
-    }
-
-    /// The same for SCTP.
-    pub fn sctp(&self) -> &[PortRange] {
-        &self.sctp
-    }
-
-    /// Names of AF_UNIX sockets, with `/var/run/` spelled `/run/`.
-    pub fn unix(&self) -> &[String] {
-        &self.unix
-    }
-
-    /// The numbers of other IP protocols.
-    pub const fn protocols(&self) -> &BTreeSet<u8> {
-        &self.protocols
     }
 }
 

@@ -8,30 +8,19 @@ use std::ops::Range;
 
 /// An included file, and what is delegated to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Part {
-    pub(crate) name: String,
-    pub(crate) zones: Zones,
-    /// The undelegated zones that the part's network permissions may name. They can include `outside`.
-    pub(crate) reach: Option<Zones>,
-    /// The processes that the part's workloads may select.
-    pub(crate) workloads: Delegated,
-    /// The paths that the part's file rules may list.
-    pub(crate) paths: Vec<FilePath>,
-    /// The location of the `href` in the main document, as a byte range.
-    pub(crate) span: Range<usize>,
-}
-
-impl Part {
     /// The file's `href` in the `<include>`.
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
+    pub name: String,
     /// The part's own zones, which no other part has.
-    pub const fn zones(&self) -> &Zones {
-        &self.zones
-    }
+    pub zones: Zones,
+    /// The undelegated zones that the part's network permissions may name. They can include `outside`.
+    pub reach: Option<Zones>,
+    /// The processes that the part's workloads may select.
+    pub workloads: Delegated,
+    /// The paths that the part's file rules may list.
+    pub paths: Vec<FilePath>,
+    /// The location of the `href` in the main document, as a byte range.
+    pub span: Range<usize>,
 }
 
 /// The processes and containers that an `<include>` delegates to its part.
@@ -71,7 +60,7 @@ pub struct Context {
 
 impl Context {
     /// The zones that the context declares.
-    pub fn zones(&self) -> Zones {
+    pub(crate) fn zones(&self) -> Zones {
         Zones::of(vec![(self.scid.0, self.last.0)])
     }
 }

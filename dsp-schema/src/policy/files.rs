@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The paths of `<files>`.
 
-use crate::text::{is_separator, is_unprintable};
+use crate::text::is_separator;
 use dsi_engine::files::{MAX_LEVELS, MAX_PATH, components, is_within};
 use dsi_engine::image::FileRole;
+use dsi_engine::text::is_unprintable;
 use std::fmt;
 use std::ops::Range;
 
 /// An item of a list in `<files>`, or the `path` of a `<program>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListedPath {
     /// Which attribute lists it.
     pub role: FileRole,
@@ -31,7 +31,6 @@ pub(crate) fn is_foreign_separator(path: &[u8], at: usize) -> bool {
 
 /// Why a text is not a path that a rule can name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PathError {
     /// It does not begin with a slash.
     #[error("it is not absolute")]
@@ -55,7 +54,7 @@ pub enum PathError {
 
 impl PathError {
     /// How to fix it.
-    pub const fn help(self) -> &'static str {
+    pub(crate) const fn help(self) -> &'static str {
         match self {
             Self::Relative => {
                 "begin it with /; if the path has a space or a comma, write \\x20 or \\x2c"

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The model of a checked policy: names are resolved, values are in range, and no rule contradicts another. Only the
-//! parser creates one.
+//! The model of a checked policy: names are resolved, values are in range, and no rule contradicts another.
 
 mod access;
 mod container;
@@ -30,9 +29,11 @@ pub(crate) use hosts::host_pattern;
 pub(crate) use lower::Piece;
 pub use members::{Nodes, Zones};
 pub use names::{Names, RuleName};
-pub use permission::{Class, Ends, Permission, Permissions, Place};
+pub(crate) use permission::Place;
+pub use permission::{Class, Ends, Permission, Permissions};
 pub(crate) use process::is_of_init;
-pub use process::{ProcessFilter, Selector, cgroup_of_slice, is_program_path};
+pub(crate) use process::is_program_path;
+pub use process::{ProcessFilter, Selector, cgroup_of_slice};
 pub use program::ProgramDigest;
 pub use rule::{Body, Rule};
 pub use sets::{NamedSet, Network, PortRange, Sets};

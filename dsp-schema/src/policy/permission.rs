@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 /// What some permissions are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Class {
     /// IP protocols other than TCP, UDP and ICMP. Only an `<allow>` or a `<deny>` names them.
     Protocol,
@@ -37,18 +36,22 @@ impl Class {
 
 /// A permission rule of any class.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Permission {
-    pub(crate) class: Class,
-    pub(crate) ends: Ends,
-    pub(crate) networks: Arc<[Network]>,
-    pub(crate) ports: Arc<[PortRange]>,
-    pub(crate) permissions: Permissions,
+    /// What the permissions are about.
+    pub class: Class,
+    /// The zones and their nodes. The target of a system permission is the machine, ScID 0.
+    pub ends: Ends,
+    /// The addresses outside that a network permission is limited to; empty for any.
+    pub networks: Arc<[Network]>,
+    /// The target's ports that a network permission is limited to; empty for any.
+    pub ports: Arc<[PortRange]>,
+    /// The granted and denied permissions.
+    pub permissions: Permissions,
 }
 
 impl Permission {
     /// A rule for any address and port.
-    pub(crate) fn new(class: Class, ends: Ends, permissions: Permissions) -> Self {
+    pub fn new(class: Class, ends: Ends, permissions: Permissions) -> Self {
         Self {
             class,
             ends,
@@ -56,31 +59,6 @@ impl Permission {
             ports: Arc::default(),
             permissions,
         }
-    }
-
-    /// What the permissions are about.
-    pub const fn class(&self) -> Class {
-        self.class
-    }
-
-    /// The zones and their nodes. The target of a system permission is the machine, ScID 0.
-    pub const fn ends(&self) -> &Ends {
-        &self.ends
-    }
-
-    /// The addresses outside that a network permission is limited to; empty for any.
-    pub fn networks(&self) -> &[Network] {
-        &self.networks
-    }
-
-    /// The target's ports that a network permission is limited to; empty for any.
-    pub fn ports(&self) -> &[PortRange] {
-        &self.ports
-    }
-
-    /// The granted and denied permissions.
-    pub const fn permissions(&self) -> Permissions {
-        self.permissions
     }
 
     /// Whether the rule is limited to some addresses or ports.
@@ -100,7 +78,7 @@ pub struct Permissions {
 
 /// Addresses outside of the cluster, and the ports of a rule's target. Between two zones it has ports only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Place {
+pub(crate) struct Place {
     /// The network's first address and prefix length; `None` for any address.
     pub network: Option<(IpAddr, u8)>,
     /// The first and last port; `None` for any port.
@@ -129,7 +107,7 @@ pub struct Ends {
 
 impl Ends {
     /// Zones on any nodes.
-    pub(crate) fn between(source: &Zones, target: &Zones) -> Self {
+    pub fn between(source: &Zones, target: &Zones) -> Self {
         Self::local(source.clone(), Nodes::any(), target.clone())
     }
 
@@ -149,7 +127,7 @@ impl Ends {
     }
 
     /// Whether the source or the target is outside the cluster.
-    pub fn has_outside(&self) -> bool {
+    pub(crate) fn has_outside(&self) -> bool {
         self.source.is_outside() || self.target.is_outside()
     }
 }

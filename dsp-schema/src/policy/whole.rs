@@ -17,42 +17,54 @@ use std::ops::Range;
 
 /// A checked distributed security policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Policy {
-    pub(crate) defaults: Defaults,
-    pub(crate) version_label: Option<String>,
-    pub(crate) mode: Mode,
-    pub(crate) default_allow: bool,
+    /// The defaults with which the text was read.
+    pub defaults: Defaults,
+    /// The author's label for this version of the policy.
+    pub version_label: Option<String>,
+    /// Permissive or enforcing.
+    pub mode: Mode,
+    /// Whether an access that no rule covers is allowed.
+    pub default_allow: bool,
     /// Whether denied packets are answered with a rejection; otherwise they are dropped.
-    pub(crate) reject: bool,
+    pub reject: bool,
     /// Whether the module may be unloaded while the policy is enforcing.
-    pub(crate) unload: bool,
+    pub unload: bool,
     /// Whether each TCP segment carries a label; otherwise only the handshake's segments do.
-    pub(crate) every_packet: bool,
+    pub every_packet: bool,
     /// Whether a node is quarantined when a peer proves that it holds one of the node's former keys. Only the servers
     /// use this setting; it is not in the image.
-    pub(crate) quarantine: bool,
+    pub quarantine: bool,
     /// Whether the kernel's own sockets, such as those of NFS, are checked as `default`; otherwise they are exempt.
-    pub(crate) kernel_as_default: bool,
+    pub kernel_as_default: bool,
     /// Whether all traffic between nodes must use the tunnel.
-    pub(crate) encrypt_all: bool,
+    pub encrypt_all: bool,
     /// Whether managers close their nodes to non-members.
-    pub(crate) perimeter: bool,
+    pub perimeter: bool,
     /// The attribute `files`.
-    pub(crate) file_mode: Option<FileMode>,
+    pub file_mode: Option<FileMode>,
     /// The zones and networks whose DNS answers count for `names`, if the policy lists them.
-    pub(crate) resolvers: Option<Peers>,
-    pub(crate) contexts: Vec<Context>,
-    pub(crate) file_modes: BTreeMap<ScId, FileMode>,
-    pub(crate) groups: Vec<Group<Zones>>,
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) node_groups: Vec<Group<Nodes>>,
-    pub(crate) sets: Sets,
-    pub(crate) rules: Vec<Rule>,
-    pub(crate) parts: Vec<Part>,
+    pub resolvers: Option<Peers>,
+    /// The zones that the policy declares, by `<context>` or by `<zone>`, and the [built-in one](Self::unselected_zone).
+    pub contexts: Vec<Context>,
+    /// The attribute `files` of each `<zone>` that has it.
+    pub file_modes: BTreeMap<ScId, FileMode>,
+    /// The groups of zones.
+    pub groups: Vec<Group<Zones>>,
+    /// The nodes that the policy declares.
+    pub nodes: Vec<Node>,
+    /// The groups of nodes.
+    pub node_groups: Vec<Group<Nodes>>,
+    /// The named sets of addresses and ports.
+    pub sets: Sets,
+    /// The rules in document order, except that all `<files>`, and each `<program>` with a path, come last.
+    pub rules: Vec<Rule>,
+    /// The included files, which other operators write.
+    pub parts: Vec<Part>,
     /// The location of the name in the start tag of `<DSP>`, as a range of the document's bytes.
-    pub(crate) root: Range<usize>,
-    pub(crate) source_sha256: [u8; 32],
+    pub root: Range<usize>,
+    /// SHA-256 of the XML. For several files, that of the output of [`files::pack`](crate::input::files::pack).
+    pub source_sha256: [u8; 32],
 }
 
 impl Policy {
@@ -85,40 +97,10 @@ impl Policy {
         }
     }
 
-    /// The author's label for this version of the policy.
-    pub fn version_label(&self) -> Option<&str> {
-        self.version_label.as_deref()
-    }
-
-    /// The defaults with which the text was read.
-    pub const fn defaults(&self) -> Defaults {
-        self.defaults
-    }
-
-    /// Permissive or enforcing.
-    pub const fn mode(&self) -> Mode {
-        self.mode
-    }
-
-    /// Whether an access that no rule covers is allowed.
-    pub const fn default_allow(&self) -> bool {
-        self.default_allow
-    }
-
-    /// Whether the policy has `copied_key="quarantine"`.
-    pub const fn quarantines(&self) -> bool {
-        self.quarantine
-    }
-
     /// The built-in zone for containers that no workload selects, if the policy has it.
     pub fn unselected_zone(&self) -> Option<ScId> {
         let mut contexts = self.contexts.iter();
         Some(contexts.find(|context| context.name == UNSELECTED)?.scid)
-    }
-
-    /// The zones that the policy declares, by `<context>` or by `<zone>`, and the [built-in one](Self::unselected_zone).
-    pub fn contexts(&self) -> &[Context] {
-        &self.contexts
     }
 
     /// The declared zones that have a name of their own, by ScID. Zones that are declared as a range of ScIDs have no names.
@@ -130,31 +112,6 @@ impl Policy {
         let mut zones: Vec<_> = single.map(|it| (it.scid.0, it.name.clone())).collect();
         zones.sort_unstable();
         zones
-    }
-
-    /// The groups of zones.
-    pub fn groups(&self) -> &[Group<Zones>] {
-        &self.groups
-    }
-
-    /// The nodes that the policy declares.
-    pub fn nodes(&self) -> &[Node] {
-        &self.nodes
-    }
-
-    /// The included files, which other operators write.
-    pub fn parts(&self) -> &[Part] {
-        &self.parts
-    }
-
-    /// SHA-256 of the XML. For several files, that of the output of [`files::pack`](crate::input::files::pack).
-    pub const fn source_sha256(&self) -> &[u8; 32] {
-        &self.source_sha256
-    }
-
-    /// The rules in document order, except that all `<files>`, and each `<program>` with a path, come last.
-    pub fn rules(&self) -> &[Rule] {
-        &self.rules
     }
 
     /// The rule with this number.
@@ -219,13 +176,8 @@ impl Policy {
         lists.flatten()
     }
 
-    /// The attribute `files` of `<DSP>`.
-    pub const fn file_mode(&self) -> Option<FileMode> {
-        self.file_mode
-    }
-
     /// The value of `files` for the zones that have none of their own.
-    pub fn general_file_mode(&self) -> FileMode {
+    pub(crate) fn general_file_mode(&self) -> FileMode {
         self.file_mode.unwrap_or(self.defaults.file_mode())
     }
 
@@ -233,10 +185,5 @@ impl Policy {
     pub fn file_mode_of(&self, zone: ScId) -> FileMode {
         let own = self.file_modes.get(&zone).copied();
         own.unwrap_or(self.general_file_mode())
-    }
-
-    /// The attribute `files` of each `<zone>` that has it.
-    pub const fn file_modes(&self) -> &BTreeMap<ScId, FileMode> {
-        &self.file_modes
     }
 }

@@ -10,8 +10,8 @@ use dsi_advisor::file_scan::{FileScan, path_of};
 use dsi_advisor::{
     event::query::danger,
     policy::{NamedPolicy, RuleReport},
-    text::replace_unprintable,
 };
+use dsi_engine::text::escape_unprintable;
 use dsi_engine::{Reason, files::is_system, protocols::name_of};
 use dsp_schema::analysis::{
     Answer, Case, Describer, FileAnalysis, FileCase, FileCause, FileQuestion, Finding,
@@ -152,10 +152,9 @@ impl<'p> Answerer<'p> {
         Self { machine, ..self }
     }
 
-    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn answer(&self, query: &Query) -> AnswerReport {
-        let (asked, when, within) = (self.asked, query.when(), query.within());
-        match query.topic() {
+        let (asked, when, within) = (self.asked, &query.when, &query.within);
+        match &query.topic {
             Topic::Access(question) => AnswerReport::within(asked, question, when, within),
             Topic::File(question) => {
                 let files = self.files.get_or_init(|| FileAnalysis::new(&asked.policy));
@@ -176,7 +175,6 @@ impl<'p> Answerer<'p> {
             Topic::Association(question) => {
                 AnswerReport::of_association(asked, question, when, within)
             }
-            _ => unreachable!("the lint above finds a topic without an arm"),
         }
     }
 }
@@ -380,7 +378,7 @@ impl AnswerReport {
                 Some(ends) => writeln!(
                     out,
                     "{indent}{}: {}",
-                    replace_unprintable(ends),
+                    escape_unprintable(ends),
                     shown_findings.join("; ")
                 )?,
             }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::analysis::Verdict;
 use serde::Serialize;
 
@@ -77,7 +77,7 @@ impl Report for Can {
             out,
             "{}: {}",
             self.verdict,
-            replace_unprintable(&self.question)
+            escape_unprintable(&self.question)
         )?;
         for answer in &self.answers {
             if self.answers.len() > 1 {
@@ -139,7 +139,7 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
     let verdict = together(&answers);
     output.report(&Can {
         policy: asked.name.clone(),
-        mode: asked.policy.model().mode().name(),
+        mode: asked.policy.model().mode.name(),
         permissive_zones: asked.permissive_zones(),
         question: text,
         verdict,

@@ -7,10 +7,10 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1;
+use dsi_engine::text::escape_unprintable;
 use dsi_storage::files;
-use dsp_schema::input::files::File;
+use dsp_schema::input::files::{File, PackError};
 use serde::Serialize;
 
 use super::history::Stored;
@@ -63,7 +63,7 @@ impl Report for Shown {
         writeln!(
             out,
             "label      {}",
-            replace_unprintable(&policy.version_label)
+            escape_unprintable(&policy.version_label)
         )?;
         writeln!(out, "mode       {}", policy.mode)?;
         writeln!(out, "rules      {}", policy.rules)?;
@@ -72,14 +72,14 @@ impl Report for Shown {
         writeln!(
             out,
             "signed by  {} (verified)",
-            replace_unprintable(&self.signed_by)
+            escape_unprintable(&self.signed_by)
         )?;
         writeln!(
             out,
             "applied    {} by {}",
             policy.applied, policy.applied_by
         )?;
-        writeln!(out, "comment    {}", replace_unprintable(&policy.comment))?;
+        writeln!(out, "comment    {}", escape_unprintable(&policy.comment))?;
         match policy.state_text().as_str() {
             "" => Ok(()),
             state => writeln!(out, "state      {state}"),
@@ -100,10 +100,10 @@ pub fn show(arguments: &PolicyShow, profile: &Path, output: &Output) -> Result<(
         return write_image(policy.bundle(), path, output);
     }
     let source = policy.into_bundle().source;
-    let parts =
-        dsp_schema::input::files::unpack(ALONE, &source).map_err(|error| Failure::Protocol {
-            detail: error.to_string(),
-        })?;
+    let malformed = |error: PackError| Failure::Protocol {
+        detail: error.to_string(),
+    };
+    let parts = dsp_schema::input::files::unpack(ALONE, &source).map_err(malformed)?;
     if let Some(directory) = &arguments.out {
         return write_files(&parts, directory, output);
     }
@@ -126,6 +126,7 @@ pub fn show(arguments: &PolicyShow, profile: &Path, output: &Output) -> Result<(
         }
         return output.raw(&parts[0].bytes);
     }
+    let parts = dsp_schema::input::stored::unpack(ALONE, &source).map_err(malformed)?;
     output.report(&Shown {
         policy: info.into(),
         signed_by,

@@ -7,7 +7,8 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{text::replace_unprintable, time};
+use dsi_advisor::time;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::{Diagnostics, Policy};
 use serde::Serialize;
 use uuid::Uuid;
@@ -47,7 +48,7 @@ impl Report for Valid {
         writeln!(
             out,
             "{}: valid, {}, {} rules, unmatched access is {}",
-            replace_unprintable(&self.file),
+            escape_unprintable(&self.file),
             self.mode,
             self.rules,
             if self.default == "allow" {
@@ -72,15 +73,15 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
         file: input::name(&arguments.file),
         valid: true,
         mode: mode_name(&document),
-        default: if document.default_allow() {
+        default: if document.default_allow {
             "allow"
         } else {
             "deny"
         },
-        version_label: document.version_label().map(str::to_owned),
-        contexts: document.contexts().len() - usize::from(document.unselected_zone().is_some()),
-        nodes: document.nodes().len(),
-        rules: document.rules().len(),
+        version_label: document.version_label.as_deref().map(str::to_owned),
+        contexts: document.contexts.len() - usize::from(document.unselected_zone().is_some()),
+        nodes: document.nodes.len(),
+        rules: document.rules.len(),
         warnings: warnings.map(Box::new),
     })
 }

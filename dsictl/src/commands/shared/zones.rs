@@ -6,9 +6,9 @@ use std::{
     io::{self, Write},
 };
 
-use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1::{self, ZoneUnitKind};
 use dsi_engine::instance::ANY_USER;
+use dsi_engine::text::escape_unprintable;
 use dsp_schema::{Names, policy::Body};
 use serde::Serialize;
 
@@ -112,11 +112,11 @@ pub async fn idle_workloads(
             )
         }
     };
-    let rules = document.rules().iter();
-    let idle = rules.filter(|rule| reports.selecting.binary_search(&rule.id()).is_err());
+    let rules = document.rules.iter();
+    let idle = rules.filter(|rule| reports.selecting.binary_search(&rule.id).is_err());
     let found = idle.filter_map(|rule| {
-        let nearest = reports.nearest.get(&rule.id());
-        let (zone, attributes) = match rule.body() {
+        let nearest = reports.nearest.get(&rule.id);
+        let (zone, attributes) = match &rule.body {
             Body::Workload { zone, selector, .. } => {
                 let (name, user) = (&selector.whose.name, selector.whose.user);
                 let kind = if name.starts_with('/') {
@@ -144,12 +144,12 @@ pub async fn idle_workloads(
         Some(ZoneFinding {
             code: SELECTS_NOTHING,
             scid: zone.0,
-            rule: Some(rule.id()),
+            rule: Some(rule.id),
             nearest: nearest.cloned(),
             message: format!(
                 "{attributes} of zone {} selects nothing on {place} ({})",
                 names.spell_context(zone.0),
-                names.explain_rule(rule.id())
+                names.explain_rule(rule.id)
             ),
             fix: match nearest {
                 Some(nearest) => format!("did you mean {nearest}?"),
@@ -316,6 +316,6 @@ impl ZoneFinding {
         };
         let kind = self.code.to_uppercase();
         let line = format!("{subject}: {kind}: {}; {}", self.message, self.fix);
-        writeln!(out, "{}", replace_unprintable(&line))
+        writeln!(out, "{}", escape_unprintable(&line))
     }
 }

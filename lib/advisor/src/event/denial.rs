@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! A denial, parsed from the server's message, a line of JSON (`audit tail --json` or the server's audit file), or a line
-//! of the kernel log. Processes choose its strings, so display them only through [`replace_unprintable`].
+//! of the kernel log. Processes choose its strings, so display them only through [`escape_unprintable`].
 
 use dsi_api::v1;
-use dsi_engine::{AuditClass, Phase, Reason, ScId, SnId};
+use dsi_engine::{AuditClass, Phase, Reason, ScId, SnId, text::escape_unprintable};
 use dsp_schema::analysis::Within;
 use serde::{Deserialize, Serialize};
 
 use super::process::Process;
-use crate::text::replace_unprintable;
 
 /// A denial, or what permissive mode would have denied. The numeric fields keep the values of the kernel's event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,29 +99,29 @@ pub enum EventError {
 
 impl Denial {
     /// The reason for the denial, if this build knows it.
-    pub fn cause(&self) -> Option<Reason> {
+    pub(crate) fn cause(&self) -> Option<Reason> {
         let named = |reason: &&Reason| reason.name() == self.reason;
         Reason::ALL.iter().find(named).copied()
     }
 
     /// Whether the access was allowed, in any mode, and is logged only because a staged rule matches it.
-    pub fn is_staged(&self) -> bool {
+    pub(crate) fn is_staged(&self) -> bool {
         matches!(self.cause(), Some(Reason::StagedDeny | Reason::StagedGrant))
     }
 
     /// The node's phase as text; `None` for the default phase, execution, or an unknown one.
     pub fn odd_phase(&self) -> Option<String> {
         let usual = ["", Phase::Execution.name()].contains(&self.phase.as_str());
-        (!usual).then(|| format!("in phase {}", replace_unprintable(&self.phase)))
+        (!usual).then(|| format!("in phase {}", escape_unprintable(&self.phase)))
     }
 
     /// The zone and node of the subject or sender.
-    pub fn source(&self) -> (ScId, SnId) {
+    pub(crate) fn source(&self) -> (ScId, SnId) {
         (ScId(self.sscid), node(self.ssnid))
     }
 
     /// The zone and node of the target or receiver.
-    pub fn target(&self) -> (ScId, SnId) {
+    pub(crate) fn target(&self) -> (ScId, SnId) {
         (ScId(self.tscid), node(self.tsnid))
     }
 
@@ -160,18 +159,18 @@ impl Denial {
     }
 
     /// The name that the zone has looked up for the address outside, if its node knows one.
-    pub fn host(&self) -> Option<&str> {
+    pub(crate) fn host(&self) -> Option<&str> {
         let is_host = self.class == "network" && dsi_engine::host::is_name(self.path.as_bytes());
         is_host.then_some(&self.path)
     }
 
     /// What narrows the question about this event.
-    pub fn within(&self) -> Within {
+    pub(crate) fn within(&self) -> Within {
         Within::of_hosts(self.host())
     }
 
     /// The name of the AF_UNIX socket without its escapes; `None` if it is not UTF-8, or the event is about a file.
-    pub fn socket_path(&self) -> Option<String> {
+    pub(crate) fn socket_path(&self) -> Option<String> {
         let mut parts = self.path.split("\\x");
         let mut bytes = Vec::from(parts.next().filter(|_| !self.is_file())?);
         for part in parts {

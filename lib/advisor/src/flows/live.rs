@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use dsi_api::v1;
-use dsi_engine::{Phase, Reason, ScId, SnId, protocols::SCTP};
+use dsi_engine::{Phase, Reason, ScId, SnId, protocols::SCTP, text::escape_unprintable};
 use dsp_schema::{
     Names,
     analysis::{
@@ -17,7 +17,6 @@ use crate::{
         denial::Denial,
         query::{FIRST_EPHEMERAL, is_for_the_rules},
     },
-    text::replace_unprintable,
     time::now,
 };
 
@@ -44,7 +43,7 @@ impl Renumbering {
 
 /// A group of recorded flows that a policy cannot tell apart. The source is the end that sends the packets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LiveFlow {
+pub(crate) struct LiveFlow {
     /// The sender. A node, address or port that was not recorded is left open.
     pub(crate) source: End,
     /// The owner of the receiving socket. Details that were not recorded are left open.
@@ -61,7 +60,7 @@ pub struct LiveFlow {
 
 /// How often a flow was seen, and when last.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// The number of new flows; 0 if only flows that began earlier were still active.
     pub(crate) count: u64,
     pub(crate) last_ms: i64,
@@ -137,7 +136,7 @@ impl LiveFlow {
             protocol,
             port,
             deed,
-            fault: is_fault.then(|| replace_unprintable(&flow.reason)),
+            fault: is_fault.then(|| escape_unprintable(&flow.reason)),
             hosts: hosts.to_vec(),
         })
     }
@@ -234,7 +233,7 @@ impl LiveFlows {
                 "" => Some(Phase::Execution),
                 name => Phase::from_name(name),
             };
-            (node.snid, (replace_unprintable(&node.name), phase))
+            (node.snid, (escape_unprintable(&node.name), phase))
         });
         Self {
             flows: BTreeMap::new(),
@@ -243,12 +242,8 @@ impl LiveFlows {
     }
 
     /// Adds a record. `zones` maps the ScIDs of the policy that it was recorded under to those of this collection's policy.
-    pub fn add(&mut self, record: &v1::Flow, zones: &Renumbering) {
-        self.add_named(record, &[], zones);
-    }
-
-    /// The same, for a record whose server outside has these names, or matches one of these wildcards.
-    pub fn add_named(&mut self, record: &v1::Flow, hosts: &[String], zones: &Renumbering) {
+    /// `hosts` has the names or wildcards that its server outside matches.
+    pub fn add(&mut self, record: &v1::Flow, hosts: &[String], zones: &Renumbering) {
         if let Some(flow) = LiveFlow::of(record, hosts) {
             let seen = self.flows.entry(flow.renumbered(zones)).or_default();
             seen.add(Seen {

@@ -153,7 +153,7 @@ impl<'a> Predicate<'a> {
 
 impl Cell<'_> {
     /// Whether a pod with exactly these labels is in the cell.
-    pub fn contains(&self, labels: &Labels) -> bool {
+    pub(crate) fn contains(&self, labels: &Labels) -> bool {
         self.constraints.iter().all(|(key, constraint)| {
             match (constraint, labels.get(*key).map(String::as_str)) {
                 (Constraint::Is(own), value) => value == Some(own),
@@ -190,7 +190,7 @@ impl Cell<'_> {
     }
 
     /// The cell's labels as `k8s_labels`. With `negations`, this selects exactly the cell; without, other cells too.
-    pub fn selector(&self, negations: bool) -> String {
+    pub(crate) fn selector(&self, negations: bool) -> String {
         let mut items = Vec::new();
         for (key, value) in &self.labels {
             items.push(value.map_or_else(|| (*key).to_owned(), |value| format!("{key}={value}")));

@@ -22,34 +22,34 @@ pub(super) const WITH_PORTS: [usize; 3] = [TCP, UDP, SCTP];
 pub(super) struct Ports(pub [Vec<Range>; 4]);
 
 impl Ports {
-    pub fn all() -> Self {
+    pub(crate) fn all() -> Self {
         Self::default().complement()
     }
 
-    pub fn all_sctp() -> Self {
+    pub(crate) fn all_sctp() -> Self {
         Self::default().with(SCTP, vec![EVERY_PORT])
     }
 
     /// The same set with other ranges for one protocol.
-    pub fn with(mut self, protocol: usize, ranges: Vec<Range>) -> Self {
+    pub(crate) fn with(mut self, protocol: usize, ranges: Vec<Range>) -> Self {
         self.0[protocol] = ranges;
         self
     }
 
     /// The same set, with ping exactly if it has all of TCP and UDP.
-    pub fn with_implied_ping(self) -> Self {
+    pub(crate) fn with_implied_ping(self) -> Self {
         let is_implied = self.0[TCP] == [EVERY_PORT] && self.0[UDP] == [EVERY_PORT];
         self.with(PING, Vec::from_iter(is_implied.then_some(EVERY_PORT)))
     }
 
     /// Whether the set has all that an `<allow>` without ports covers.
-    pub fn has_all_but_sctp(&self) -> bool {
+    pub(crate) fn has_all_but_sctp(&self) -> bool {
         [TCP, UDP, PING]
             .iter()
             .all(|it| self.0[*it] == [EVERY_PORT])
     }
 
-    pub fn new(ranges: [Vec<Range>; 4]) -> Self {
+    pub(crate) fn new(ranges: [Vec<Range>; 4]) -> Self {
         Self(ranges.map(|mut ranges| {
             ranges.sort_unstable();
             ranges.dedup_by(|next, kept| {
@@ -64,14 +64,14 @@ impl Ports {
     }
 
     /// The number of ranges. One that SCTP shares with TCP needs no entry of its own, and does not count.
-    pub fn ranges(&self) -> usize {
+    pub(crate) fn ranges(&self) -> usize {
         let shared = self.0[SCTP]
             .iter()
             .filter(|it| self.0[TCP].binary_search(it).is_ok());
         self.0.iter().map(Vec::len).sum::<usize>() - shared.count()
     }
 
-    pub fn complement(&self) -> Self {
+    pub(crate) fn complement(&self) -> Self {
         Self(self.0.each_ref().map(|ranges| {
             let mut gaps = Vec::new();
             let mut next = Some(1);
@@ -87,19 +87,19 @@ impl Ports {
         }))
     }
 
-    pub fn union(&self, other: &Self) -> Self {
+    pub(crate) fn union(&self, other: &Self) -> Self {
         Self::new(
             [TCP, UDP, SCTP, PING]
                 .map(|protocol| [&self.0[protocol][..], &other.0[protocol]].concat()),
         )
     }
 
-    pub fn without(&self, other: &Self) -> Self {
+    pub(crate) fn without(&self, other: &Self) -> Self {
         self.complement().union(other).complement()
     }
 
     /// The set of ports cut down to its first `most` ranges.
-    pub fn truncated(&self, most: usize) -> Self {
+    pub(crate) fn truncated(&self, most: usize) -> Self {
         let [mut tcp, mut udp, mut sctp, _] = self.0.clone();
         tcp.truncate(most);
         udp.truncate(most - tcp.len());
@@ -128,7 +128,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut table = Self {
             sets: Vec::new(),
             ids: HashMap::new(),
@@ -139,12 +139,12 @@ impl Table {
         table
     }
 
-    pub fn get(&self, id: PortsId) -> &Ports {
+    pub(crate) fn get(&self, id: PortsId) -> &Ports {
         &self.sets[id.0 as usize]
     }
 
     /// Adds a set of ports and its complement to the table, under numbers that differ only in the lowest bit.
-    pub fn add(&mut self, ports: Ports) -> PortsId {
+    pub(crate) fn add(&mut self, ports: Ports) -> PortsId {
         if let Some(id) = self.ids.get(&ports) {
             return *id;
         }
@@ -158,13 +158,13 @@ impl Table {
         ids[0]
     }
 
-    pub fn complement(id: PortsId) -> PortsId {
+    pub(crate) fn complement(id: PortsId) -> PortsId {
         PortsId(id.0 ^ 1)
     }
 
     /// The set for peers with which no rule affects ping. It has ping only along with all of TCP and UDP, so that
     /// sets which mean the same are equal.
-    pub fn ignoring_ping(&mut self, id: PortsId) -> PortsId {
+    pub(crate) fn ignoring_ping(&mut self, id: PortsId) -> PortsId {
         if let Some(known) = self.ignoring_ping[id.0 as usize] {
             return known;
         }
@@ -172,7 +172,7 @@ impl Table {
         *self.ignoring_ping[id.0 as usize].insert(result)
     }
 
-    pub fn difference(
+    pub(crate) fn difference(
         &mut self,
         a: PortsId,
         b: PortsId,
@@ -181,7 +181,7 @@ impl Table {
         self.intersection(a, Self::complement(b), budget)
     }
 
-    pub fn union(
+    pub(crate) fn union(
         &mut self,
         a: PortsId,
         b: PortsId,
@@ -205,7 +205,7 @@ impl Table {
         Ok(id)
     }
 
-    pub fn intersection(
+    pub(crate) fn intersection(
         &mut self,
         a: PortsId,
         b: PortsId,

@@ -7,7 +7,7 @@ use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{NonFiniteFloatPolicy, Spanned, UserMessageFormatter};
 
 use super::{File, ImportError, Location};
-use crate::text::replace_unprintable;
+use dsi_engine::text::escape_unprintable;
 
 /// The maximum number of values in a file, counting each use of an alias in full.
 const MAX_NODES: usize = 1_000_000;
@@ -68,7 +68,7 @@ pub(super) fn parse(file: &File) -> Result<Vec<Node>, ImportError> {
             }
             _ => "",
         };
-        let message = format!("invalid YAML: {}{hint}", replace_unprintable(&message));
+        let message = format!("invalid YAML: {}{hint}", escape_unprintable(&message));
         invalid(&file.name, line, message)
     })
 }
@@ -93,7 +93,7 @@ fn invalid(file: &str, line: u64, message: String) -> ImportError {
 pub(super) fn quoted(text: &str) -> String {
     let short: String = text.chars().take(100).collect();
     let more = if short.len() < text.len() { "..." } else { "" };
-    format!("`{}{more}`", replace_unprintable(&short))
+    format!("`{}{more}`", escape_unprintable(&short))
 }
 
 /// A YAML node, with the file name and key that error messages need.
@@ -106,17 +106,17 @@ pub(super) struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    pub fn document(file: &'a File, node: &'a Node) -> Self {
+    pub(crate) fn document(file: &'a File, node: &'a Node) -> Self {
         let (file, name) = (file.name.as_str(), "document");
         Self { file, name, node }
     }
 
-    pub fn location(self) -> Location {
+    pub(crate) fn location(self) -> Location {
         let (file, line) = (self.file.to_owned(), self.node.line);
         Location { file, line }
     }
 
-    pub fn error(self, message: impl Into<String>) -> ImportError {
+    pub(crate) fn error(self, message: impl Into<String>) -> ImportError {
         invalid(self.file, self.node.line, message.into())
     }
 
@@ -134,7 +134,7 @@ impl<'a> Field<'a> {
         self.error(format!("{name}: expected {expected}, found {found}"))
     }
 
-    pub fn text(self) -> Result<&'a str, ImportError> {
+    pub(crate) fn text(self) -> Result<&'a str, ImportError> {
         match &self.node.value {
             Value::Text(text) => Ok(text),
             Value::List(_) | Value::Map(_) => Err(self.mistyped("a string")),
@@ -142,14 +142,14 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub fn integer(self) -> Result<i128, ImportError> {
+    pub(crate) fn integer(self) -> Result<i128, ImportError> {
         match self.node.value {
             Value::Integer(number) => Ok(number),
             _ => Err(self.mistyped("a whole number")),
         }
     }
 
-    pub fn number(self) -> Result<f64, ImportError> {
+    pub(crate) fn number(self) -> Result<f64, ImportError> {
         match self.node.value {
             Value::Integer(number) => Ok(number as f64),
             Value::Float(number) if number.is_finite() => Ok(number),
@@ -157,7 +157,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub fn boolean(self) -> Result<bool, ImportError> {
+    pub(crate) fn boolean(self) -> Result<bool, ImportError> {
         match self.node.value {
             Value::Boolean(value) => Ok(value),
             _ => Err(self.mistyped("true or false")),
@@ -165,7 +165,7 @@ impl<'a> Field<'a> {
     }
 
     /// The meaning of a string that must be one of some words. `what` is their name in the error.
-    pub fn one_of<T: Copy>(self, what: &str, words: &[(&str, T)]) -> Result<T, ImportError> {
+    pub(crate) fn one_of<T: Copy>(self, what: &str, words: &[(&str, T)]) -> Result<T, ImportError> {
         let text = self.text()?;
         let found = words.iter().find(|(word, _)| *word == text);
         found.map(|(_, meaning)| *meaning).ok_or_else(|| {
@@ -181,7 +181,7 @@ impl<'a> Field<'a> {
     }
 
     /// The field of a mapping that must have exactly one of `known`.
-    pub fn choice(self, known: &[&str]) -> Result<Self, ImportError> {
+    pub(crate) fn choice(self, known: &[&str]) -> Result<Self, ImportError> {
         self.only(known)?;
         let mut given = known.iter().filter_map(|name| self.get(name));
         match (given.next(), given.next()) {
@@ -194,7 +194,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub fn entries(self) -> Result<impl Iterator<Item = Self>, ImportError> {
+    pub(crate) fn entries(self) -> Result<impl Iterator<Item = Self>, ImportError> {
         match &self.node.value {
             Value::Map(map) => {
                 Ok((map.iter()).map(move |(name, node)| Self { name, node, ..self }))
@@ -204,7 +204,7 @@ impl<'a> Field<'a> {
     }
 
     /// Requires a mapping with no fields other than `known`. A misspelt field would otherwise widen its rule.
-    pub fn only(self, known: &[&str]) -> Result<Self, ImportError> {
+    pub(crate) fn only(self, known: &[&str]) -> Result<Self, ImportError> {
         match self.entries()?.find(|field| !known.contains(&field.name)) {
             None => Ok(self),
             Some(field) => Err(field.error(format!(
@@ -217,23 +217,23 @@ impl<'a> Field<'a> {
     }
 
     /// A field of a mapping. As in Kubernetes, null is the same as absent.
-    pub fn get(self, name: &str) -> Option<Self> {
+    pub(crate) fn get(self, name: &str) -> Option<Self> {
         let mut fields = self.entries().ok()?;
         fields.find(|field| field.name == name && field.node.value != Value::Null)
     }
 
-    pub fn require(self, name: &str) -> Result<Self, ImportError> {
+    pub(crate) fn require(self, name: &str) -> Result<Self, ImportError> {
         let missing = || self.error(format!("{} lacks the field `{name}`", quoted(self.name)));
         self.entries()
             .and_then(|_| self.get(name).ok_or_else(missing))
     }
 
     /// The items of a field that is a list; none if it is absent.
-    pub fn list(self, name: &str) -> Result<Vec<Self>, ImportError> {
+    pub(crate) fn list(self, name: &str) -> Result<Vec<Self>, ImportError> {
         self.get(name).map_or(Ok(Vec::new()), Self::items)
     }
 
-    pub fn items(self) -> Result<Vec<Self>, ImportError> {
+    pub(crate) fn items(self) -> Result<Vec<Self>, ImportError> {
         match &self.node.value {
             Value::List(items) => Ok(items.iter().map(|node| Self { node, ..self }).collect()),
             _ => Err(self.mistyped("a list")),
@@ -241,7 +241,7 @@ impl<'a> Field<'a> {
     }
 
     /// The items of a list that must not be empty.
-    pub fn some_items(self) -> Result<Vec<Self>, ImportError> {
+    pub(crate) fn some_items(self) -> Result<Vec<Self>, ImportError> {
         let items = Some(self.items()?).filter(|items| !items.is_empty());
         items.ok_or_else(|| self.error(format!("{} needs at least one item", quoted(self.name))))
     }

@@ -47,14 +47,14 @@ impl Running {
     }
 
     /// The container's ID, and the host's paths that it has mounted for writing.
-    pub fn mounts(&self, root: &Root) -> (String, Needs) {
+    pub(crate) fn mounts(&self, root: &Root) -> (String, Needs) {
         let id = &self.container.names.id;
         (id.clone(), in_use::bind_mounts(root, &self.process, id))
     }
 }
 
 /// The containers that have a process in the root's /proc.
-pub fn running(root: &Root, describe: Describe<'_>) -> Vec<Running> {
+pub(crate) fn running(root: &Root, describe: Describe<'_>) -> Vec<Running> {
     let proc = Path::new("/proc");
     if ports::is_foreign(root) {
         return Vec::new();
@@ -186,7 +186,7 @@ impl Proposal {
 }
 
 /// Adds the containers' zones to those of the services.
-pub fn propose(
+pub(crate) fn propose(
     proposal: &mut Proposal,
     running: Vec<Running>,
     existing: Option<&Existing<'_>>,

@@ -7,6 +7,7 @@ use dsi_engine::{
     Mode, ScId,
     files::{Area, FileMode},
     image::FileRole,
+    text::escape_unprintable,
 };
 use dsp_schema::{
     analysis::{FileAddition, zone_names},
@@ -30,7 +31,6 @@ use super::{
 use crate::{
     directories::{area, file_name, hazard, is_shared, move_advice},
     file_scan::FileScan,
-    text::replace_unprintable,
 };
 
 /// What a service or a container is known to use.
@@ -63,7 +63,6 @@ fn overlap(used: &FilePath, path: &FilePath) -> bool {
 
 /// The file rules of a [`Proposal`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct FileProposal {
     /// What each zone gets.
     pub additions: Vec<FileAddition>,
@@ -91,7 +90,7 @@ impl FileProposal {
 }
 
 /// What each service uses, by its unit.
-pub fn of_services(
+pub(crate) fn of_services(
     root: &Root,
     packages: &Packages,
     services: &[&Service],
@@ -166,7 +165,7 @@ pub fn of_services(
 
 /// Proposes the file rules. `needs` is by unit, or by a container's ID. `mode` is that of new zones, unless the
 /// existing policy confines them already.
-pub fn propose(
+pub(crate) fn propose(
     proposal: &Proposal,
     needs: &BTreeMap<String, Needs>,
     shared: &[SharedPath],
@@ -177,7 +176,7 @@ pub fn propose(
     let listed = &Vec::from_iter(policy.iter().flat_map(|it| it.paths()));
     // A policy without the attribute is strict.
     let inherited = policy
-        .and_then(|it| it.file_mode().or(mode.is_strict().then_some(mode)))
+        .and_then(|it| it.file_mode.or(mode.is_strict().then_some(mode)))
         .filter(|it| *it >= FileMode::Confined);
     let mode_of = |zone| policy.map_or(FileMode::Open, |it| it.file_mode_of(zone));
     let mut zones: BTreeMap<&str, FileAddition> = BTreeMap::new();
@@ -197,7 +196,7 @@ pub fn propose(
         };
         // What the administrator has listed for a zone is not second-guessed, neither for writing nor for reading.
         let own = || listed.iter().filter(|it| it.1 == scid).map(|it| it.2);
-        let is_enforced = policy.is_some_and(|policy| policy.mode() == Mode::Enforcing)
+        let is_enforced = policy.is_some_and(|policy| policy.mode == Mode::Enforcing)
             && matches!(own_mode, FileMode::Confined | FileMode::Strict);
         // A path that such a zone lacks may have been deleted on purpose.
         if zone.known
@@ -325,7 +324,7 @@ pub fn propose(
             .into_values()
             .filter(|it| it.confines || it.has_paths())
             .collect(),
-        notes: notes.iter().map(|note| replace_unprintable(note)).collect(),
+        notes: notes.iter().map(|note| escape_unprintable(note)).collect(),
     }
 }
 
@@ -358,6 +357,6 @@ fn obstacle(path: &FilePath, listed: &[(&Rule, ScId, &ListedPath)]) -> Option<St
     let (rule, ..) = private.find(|(.., it)| path.is_within(&it.path))?;
     Some(format!(
         "the rule on line {} makes it private to another zone; list it under write if they share it",
-        rule.line()
+        rule.line
     ))
 }

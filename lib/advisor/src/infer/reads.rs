@@ -32,7 +32,7 @@ const SETTINGS: [&str; 3] = ["BindReadOnlyPaths", "RootDirectory", "WorkingDirec
 
 /// Adds what a service reads and runs to its needs, which already have the paths that it writes. `code` is what its
 /// processes have mapped as code.
-pub fn find(
+pub(crate) fn find(
     (root, scan): (&Root, &FileScan),
     installed: &Installed<'_>,
     service: &Service,
@@ -112,7 +112,7 @@ fn real(scan: &FileScan, path: &FilePath) -> Option<std::path::PathBuf> {
 }
 
 /// Whether a strict zone needs a rule to read everything at or below a path.
-pub fn needs_rule(scan: &FileScan, path: &FilePath) -> bool {
+pub(crate) fn needs_rule(scan: &FileScan, path: &FilePath) -> bool {
     let Some(top) = real(scan, path) else {
         return false;
     };

@@ -157,7 +157,7 @@ pub struct Match {
 
 impl Match {
     /// Finds the recipe for a unit file, on a system with this package database.
-    pub fn of(unit: &str, database: &str) -> Option<Self> {
+    pub(crate) fn of(unit: &str, database: &str) -> Option<Self> {
         let unit = selector(unit);
         let mut recipes = PARSED.iter().filter(|it| it.database == database);
         recipes.find_map(|recipe| {
@@ -177,13 +177,13 @@ impl Match {
     }
 
     /// The programs that enter the zone wherever root starts them.
-    pub fn daemons(&self) -> impl Iterator<Item = &'static str> + use<> {
+    pub(crate) fn daemons(&self) -> impl Iterator<Item = &'static str> + use<> {
         let workloads = self.recipe.workloads.iter();
         workloads.filter_map(|(unit, path)| unit.is_empty().then_some(path.as_str()))
     }
 
     /// The paths that the recipe gives to the zone of the recipe `zone`.
-    pub fn paths(&self, zone: &str, homes: &[&str]) -> Vec<(FilePath, FileRole)> {
+    pub(crate) fn paths(&self, zone: &str, homes: &[&str]) -> Vec<(FilePath, FileRole)> {
         let mut paths = Vec::new();
         for (_, path, role) in self.recipe.paths.iter().filter(|(of, ..)| of == zone) {
             let texts = match path.strip_prefix(HOME) {

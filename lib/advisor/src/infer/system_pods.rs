@@ -43,7 +43,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub fn of(container: &Container) -> Option<Self> {
+    pub(crate) fn of(container: &Container) -> Option<Self> {
         let namespace = &*container.names.namespace;
         let is_dns = container
             .labels
@@ -58,7 +58,7 @@ impl Kind {
 }
 
 /// A name server, which may run on another node.
-pub fn name_server() -> Container {
+pub(crate) fn name_server() -> Container {
     let mut container = Container::default();
     "kube-system".clone_into(&mut container.names.namespace);
     container.labels = [(DNS_LABEL.0.to_owned(), DNS_LABEL.1.to_owned())].into();
@@ -66,7 +66,7 @@ pub fn name_server() -> Container {
 }
 
 /// The selector of a system pod's zone; `None` for any other container.
-pub fn workload(container: &Container) -> Option<Workload> {
+pub(crate) fn workload(container: &Container) -> Option<Workload> {
     let mut selected = name_server();
     match Kind::of(container)? {
         Kind::Tenant => return None,
@@ -83,7 +83,7 @@ pub fn workload(container: &Container) -> Option<Workload> {
 }
 
 /// The permissions for a system pod's process that has these effective capabilities.
-pub fn permissions(capabilities: u64) -> impl Iterator<Item = &'static str> {
+pub(crate) fn permissions(capabilities: u64) -> impl Iterator<Item = &'static str> {
     let has = move |it: &&(u32, SystemPermission)| capabilities >> it.0 & 1 == 1;
     let is_privileged = CAPABILITIES.iter().all(|it| has(&it));
     let needed = CAPABILITIES.iter().take(if is_privileged { 2 } else { 4 });
@@ -91,7 +91,7 @@ pub fn permissions(capabilities: u64) -> impl Iterator<Item = &'static str> {
 }
 
 /// Adds the rules between the zones of pods to those that are new.
-pub fn connect(zones: &mut [Zone], kinds: &[Option<Kind>]) {
+pub(crate) fn connect(zones: &mut [Zone], kinds: &[Option<Kind>]) {
     let names = |kind| -> String {
         let zones = zones.iter().zip(kinds).filter(|it| *it.1 == Some(kind));
         zones.flat_map(|(zone, _)| [" ", &zone.name]).collect()

@@ -70,11 +70,11 @@ const ONE_SHOT: &str = "it is a one-shot service; name it with --unit to give it
 const UMBRELLA: &str = "it is a one-shot service that only starts the instances of its template";
 
 /// Why a login service, a guest agent or a configuration agent stays in `default`.
-pub const LOGIN: &str =
+pub(crate) const LOGIN: &str =
     "it is a login service or an agent: administrators' commands would inherit its zone";
 
 /// Why the unit that runs the inference stays in `default`.
-pub const OWN_UNIT: &str =
+pub(crate) const OWN_UNIT: &str =
     "this command runs in it, and so would the commands that apply the policy";
 
 /// A unit file's settings, in order, as (section, name, value).
@@ -83,7 +83,7 @@ pub struct Unit(Vec<(String, String, String)>);
 
 impl Unit {
     /// Parses a unit file according to systemd.syntax(7). Like systemd, this skips lines that are not settings.
-    pub fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let mut unit = Self::default();
         let mut section = String::new();
         let mut begun: Option<String> = None;
@@ -125,7 +125,7 @@ impl Unit {
     }
 
     /// The values of a list setting. An empty value resets the list.
-    pub fn list(&self, section: &str, name: &str) -> Vec<&str> {
+    pub(crate) fn list(&self, section: &str, name: &str) -> Vec<&str> {
         let mut values = Vec::new();
         for (of, setting, value) in &self.0 {
             if (of.as_str(), setting.as_str()) == (section, name) {
@@ -140,12 +140,12 @@ impl Unit {
     }
 
     /// The value of a setting whose last assignment wins.
-    pub fn last(&self, section: &str, name: &str) -> Option<&str> {
+    pub(crate) fn last(&self, section: &str, name: &str) -> Option<&str> {
         self.list(section, name).last().copied()
     }
 
     /// Whether a boolean setting is true.
-    pub fn on(&self, section: &str, name: &str) -> bool {
+    pub(crate) fn on(&self, section: &str, name: &str) -> bool {
         let value = self.last(section, name).map(str::to_ascii_lowercase);
         matches!(
             value.as_deref(),
@@ -183,24 +183,24 @@ pub struct Service {
 
 impl Service {
     /// Whether neither a package nor a recipe says what kind of service it is.
-    pub fn is_unknown(&self) -> bool {
+    pub(crate) fn is_unknown(&self) -> bool {
         self.package.is_none() && self.recipe.is_none()
     }
 }
 
 /// A service's name with its suffix.
-pub fn full_name(name: &str) -> String {
+pub(crate) fn full_name(name: &str) -> String {
     format!("{}.service", name.trim_end_matches(".service"))
 }
 
 /// The instance in the name of a service: `b` of `a@b.service`. A template and a pattern have none.
-pub fn instance_of(unit: &str) -> Option<&str> {
+pub(crate) fn instance_of(unit: &str) -> Option<&str> {
     let (_, instance) = unit.strip_suffix(".service")?.split_once('@')?;
     (!instance.is_empty() && !instance.contains(['*', '/'])).then_some(instance)
 }
 
 /// Whether a name, with or without its suffix, is that of a service. The name of a template covers its instances.
-pub fn is_called(unit: &str, name: &str) -> bool {
+pub(crate) fn is_called(unit: &str, name: &str) -> bool {
     let name = full_name(name).replace("@*.", "@.");
     // `postgresql.service` only starts the instances of `postgresql@.service`.
     name == unit || name == template(unit) || name == full_name(stem(unit))
@@ -208,7 +208,7 @@ pub fn is_called(unit: &str, name: &str) -> bool {
 
 /// All services, by the name of their units, with those of the `instances` whose templates are installed. A one-shot
 /// service can have a zone only if it is among the `chosen`.
-pub fn services(
+pub(crate) fn services(
     root: &Root,
     packages: &Packages,
     chosen: &[String],
@@ -283,7 +283,7 @@ pub fn services(
 }
 
 /// The names of the units that the administrator has enabled, which include the instances of templates.
-pub fn enabled(root: &Root) -> Result<Vec<String>, InferError> {
+pub(crate) fn enabled(root: &Root) -> Result<Vec<String>, InferError> {
     let (directory, mut units) = (Path::new(DIRECTORIES[0]), Vec::new());
     for name in root.names(directory)? {
         if name.ends_with(".wants") || name.ends_with(".requires") {

@@ -11,7 +11,6 @@ use dsp_schema::{Names, Policy, policy::Body};
 
 /// What becomes of a zone whose processes would be stranded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fate {
     /// The new policy has neither the zone nor its ScID.
     Removed,
@@ -49,18 +48,15 @@ struct Zones {
 impl Zones {
     fn of(policy: &Policy) -> Self {
         let mut selectors = BTreeMap::<_, BTreeSet<_>>::new();
-        for rule in policy.rules() {
-            let (zone, selector) = match rule.body() {
+        for rule in &policy.rules {
+            let (zone, selector) = match &rule.body {
                 Body::Workload { zone, selector, .. } => (zone, format!("{selector:?}")),
                 Body::Container { zone, selector, .. } => (zone, format!("{selector:?}")),
                 _ => continue,
             };
             selectors.entry(zone.0).or_default().insert(selector);
         }
-        let ends = policy
-            .contexts()
-            .iter()
-            .flat_map(|it| [it.scid.0, it.last.0]);
+        let ends = policy.contexts.iter().flat_map(|it| [it.scid.0, it.last.0]);
         Self {
             names: policy.names(),
             ends: ends.collect(),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use dsi_api::journal::Line;
 use dsi_api::v1::PolicyDelta;
-use dsp_schema::{CompileInput, compile, parse};
+use dsp_schema::{CompileInput, Policy};
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::{Semaphore, mpsc, watch};
 use uuid::Uuid;
@@ -159,7 +159,10 @@ impl Store for SlowStore {
             cluster_uuid: [1; 16],
             version,
         };
-        let image = compile(&parse("t.xml", source.as_bytes()).unwrap(), &input).unwrap();
+        let image = Policy::parse("t.xml", source.as_bytes())
+            .unwrap()
+            .compile(&input)
+            .unwrap();
         Ok(Some(Arc::new(PolicyFiles {
             image,
             source: source.into(),

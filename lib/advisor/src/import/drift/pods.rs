@@ -7,6 +7,7 @@ use dsi_api::v1;
 use dsi_engine::{
     ScId, SnId,
     container::{Placement, Reference},
+    text::escape_unprintable,
 };
 use dsp_schema::analysis::Compiled;
 use serde::Serialize;
@@ -18,12 +19,10 @@ use crate::{
         labels::{self, Labels},
         yaml::Field,
     },
-    text::replace_unprintable,
 };
 
 /// A container that a node reports.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct RunningContainer<'a> {
     container: &'a v1::Container,
     zone: ScId,
@@ -43,7 +42,6 @@ impl<'a> RunningContainer<'a> {
 
 /// The result of comparing the input's pods with the nodes' containers.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct PodCheck {
     moved: BTreeSet<MovedPod>,
     /// The number of the input's running pods that a node has reported.
@@ -85,7 +83,7 @@ impl PodCheck {
             );
         }
         let lines = self.moved.iter().map(line).chain([summary]);
-        lines.map(|it| replace_unprintable(&it)).collect()
+        lines.map(|it| escape_unprintable(&it)).collect()
     }
 }
 
@@ -102,7 +100,7 @@ struct Pod {
 
 impl Pods {
     /// Reads only what selects a zone. A pod's other fields cannot change the result, so they are not checked.
-    pub fn read(objects: &[Field<'_>]) -> Result<Self, ImportError> {
+    pub(crate) fn read(objects: &[Field<'_>]) -> Result<Self, ImportError> {
         let mut pods = BTreeMap::new();
         for object in objects {
             let (metadata, status) = (object.require("metadata")?, object.get("status"));
@@ -133,11 +131,11 @@ impl Pods {
         Ok(Self(pods))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn check(&self, policy: &Compiled, running: &[RunningContainer<'_>]) -> PodCheck {
+    pub(crate) fn check(&self, policy: &Compiled, running: &[RunningContainer<'_>]) -> PodCheck {
         let (mut moved, mut found) = (BTreeSet::new(), BTreeSet::new());
         let spell = |zone: ScId| policy.names().spell_context(zone.0);
         // A pod's sandbox has no name, and runs no program of the pod.
