@@ -5,8 +5,7 @@ mod identity;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use dsi_daemon::config::{self, MetricsSetting, Sources};
-use dsi_storage::files::FileError;
+use dsi_daemon::config::{ConfigError, MetricsSetting, Sources};
 use dsi_transport::address::ServerAddress;
 use ipnet::IpNet;
 use serde::Deserialize;
@@ -42,38 +41,6 @@ pub struct Upstream {
 
 /// The default port on which managers exchange revocations.
 const DEFAULT_REVOCATION_PORT: u16 = 7433;
-
-/// A configuration that cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// The file cannot be read.
-    #[error("configuration: {0}")]
-    File(#[from] FileError),
-    /// The file is not text.
-    #[error("configuration {}: not valid UTF-8", .0.display())]
-    Text(PathBuf),
-    /// The file has a syntax error or an invalid setting.
-    #[error("configuration {}: {source}", path.display())]
-    Syntax {
-        /// The configuration file.
-        path: PathBuf,
-        /// What is wrong, with the line's number.
-        source: toml::de::Error,
-    },
-    /// Not returned: `metrics = true` is a [`Self::Syntax`] error. Kept for released programs.
-    #[error("configuration {}: `metrics` must be an address and port, or false", .0.display())]
-    Metrics(PathBuf),
-}
-
-impl From<config::ConfigError> for ConfigError {
-    fn from(error: config::ConfigError) -> Self {
-        match error {
-            config::ConfigError::File(error) => Self::File(error),
-            config::ConfigError::Text(path) => Self::Text(path),
-            config::ConfigError::Syntax { path, source } => Self::Syntax { path, source },
-        }
-    }
-}
 
 /// The keys of `smd.toml`. All are optional.
 #[derive(Clone, Debug, Default, Deserialize)]

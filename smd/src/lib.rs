@@ -16,7 +16,6 @@ pub mod autojoin;
 pub mod boot;
 pub mod boot_guard;
 pub mod cluster;
-mod compat;
 pub mod config;
 pub mod containers;
 mod distribution;
@@ -46,8 +45,6 @@ pub mod time;
 mod units;
 pub mod workload;
 
-#[doc(hidden)]
-pub use self::compat::*;
 pub use self::mesh::is_tunnelled;
 
 // Using `dsi-testing` would link the server into the unit tests.

@@ -37,13 +37,11 @@ use self::lease::Lease;
 use crate::audit::{Ends, Queue};
 use crate::peers::{Editor, Peers, StoredPeers, Taken};
 use crate::scan::ScanTarget;
-pub use crate::store::Stored;
+use crate::store::Stored;
 use crate::store::directory::Identity;
 use crate::store::pending::{PendingWrites, StateFile};
 use crate::store::rollback::PendingRollback;
-use crate::time::Now;
-#[doc(hidden)]
-pub use crate::time::Timing;
+use crate::time::{Now, Timing};
 
 enum Module {
     /// The module has not been set up yet, or cannot be reached.

@@ -58,9 +58,6 @@ pub enum PeersError {
     OtherBase,
 }
 
-#[doc(hidden)]
-pub use PeersError as PeersFault;
-
 /// A key that is wiped when it is dropped. It is boxed, so that moving it leaves no copy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Box<[u8; 16]>);

@@ -23,5 +23,3 @@ pub(crate) use self::issuer::Conditions;
 pub use self::issuer::{Issuer, Svid};
 pub use self::refusal::Refusal;
 pub(crate) use self::service::{Dependencies, Workload};
-#[doc(hidden)]
-pub use crate::config::IdentitySettings;

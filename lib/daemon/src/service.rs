@@ -1,10 +1,8 @@
-//! A daemon's interface to the service manager: readiness, status, the watchdog, and shutdown signals.
+//! A daemon's interface to the service manager: readiness, status and shutdown signals.
 
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-
-use crate::watchdog::Watchdog;
 
 pub(crate) fn notify(states: &[NotifyState<'_>]) {
     // A failure is harmless, because the daemon also runs without a service manager.
@@ -21,12 +19,6 @@ pub fn ready(status: &str) {
 /// Sends a status line to the service manager.
 pub fn status(status: &str) {
     notify(&[NotifyState::Status(status)]);
-}
-
-/// Feeds systemd's watchdog as long as the tokio runtime runs. It is kept for programs of earlier releases; a
-/// [`Watchdog`] also checks that the daemon makes progress.
-pub async fn watchdog(shutdown: CancellationToken) {
-    Watchdog::default().run(shutdown).await;
 }
 
 /// A token that is cancelled on SIGTERM or SIGINT, when the service manager is also notified. Call this within the runtime.

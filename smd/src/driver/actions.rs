@@ -8,7 +8,8 @@ use tokio::task::JoinSet;
 
 use super::event_loop::Driver;
 use crate::cluster::connection::Connection;
-use crate::machine::{Action, Event, Stored};
+use crate::machine::{Action, Event};
+use crate::store::Stored;
 use crate::store::pending::StateFile;
 use crate::store::selectors::Selector;
 

@@ -406,19 +406,9 @@ impl Directory {
         files::write_private(&self.0.join(ROLLBACK), &rollback.encode_to_vec())
     }
 
-    #[doc(hidden)]
-    pub fn save_trial(&self, rollback: &StoredRollback) -> Result<(), FileError> {
-        self.save_rollback(rollback)
-    }
-
     /// The stored rollback policy, not verified yet.
     pub fn rollback(&self) -> Result<Option<StoredRollback>, PersistError> {
         self.load(ROLLBACK, policy::MAX_MESSAGE as u64)
-    }
-
-    #[doc(hidden)]
-    pub fn trial(&self) -> Result<Option<StoredRollback>, PersistError> {
-        self.rollback()
     }
 
     /// Deletes the rollback policy. If it reappears after a crash, it is no newer than the stored policy and has no effect.
@@ -427,11 +417,6 @@ impl Directory {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
-    }
-
-    #[doc(hidden)]
-    pub fn forget_trial(&self) -> std::io::Result<()> {
-        self.remove_rollback()
     }
 
     /// Stores all changes of the signers since the anchor.

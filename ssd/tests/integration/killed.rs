@@ -9,9 +9,9 @@ use std::process::{Command, Stdio};
 use dsi_api::v1::{self, admin_client::AdminClient};
 use dsi_enrolment::token::JoinToken;
 use dsi_testing::{Cluster, Killed, effort};
-use smd::join::{Applicant, join};
-use smd::persist::Directory;
-use smd::renewal;
+use smd::identity::join::{JoinOptions, join};
+use smd::identity::renewal;
+use smd::store::directory::Directory;
 use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
 
@@ -61,7 +61,9 @@ impl Step {
         token: &JoinToken,
     ) -> Result<(), Box<dyn Error>> {
         match self {
-            Self::Join => drop(join(node, token, &Applicant::at(&[[192, 0, 2, 1].into()])).await?),
+            Self::Join => {
+                drop(join(node, token, &JoinOptions::at(&[[192, 0, 2, 1].into()])).await?)
+            }
             Self::Renewal => {
                 let renewed = renewal::renew(node, &token.servers, &node.credentials()?).await?;
                 renewal::take_up(&token.servers, &renewed).await?;

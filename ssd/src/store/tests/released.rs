@@ -277,7 +277,7 @@ fn check_profile_and_node_directory(release: &Release) {
         (policy.version(), signers.version()),
         (release.newest_policy() - 1, 1)
     );
-    assert!(node.trial().unwrap().is_some());
+    assert!(node.rollback().unwrap().is_some());
     let peers = node.peers().unwrap().unwrap();
     assert_eq!(peers.map.as_ref().unwrap().nodes.len(), release.nodes.len());
     assert!(peers.keys.iter().any(|keys| keys.epoch == 2));
