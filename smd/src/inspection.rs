@@ -18,7 +18,7 @@ pub use self::module::{Inspect, Packets};
 pub(crate) use self::requests::Requests;
 
 use self::levels::Levels;
-use crate::kernel::{KernelAccess, is_unsupported};
+use crate::kernel::KernelAccess;
 
 /// An inspection reply is sent once it has this many bytes. Even with the entry that crosses this size, it stays well
 /// below the server's message size limit.
@@ -28,9 +28,7 @@ const PART: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 enum InspectError {
     #[error(transparent)]
-    Module(NetlinkError),
-    #[error("its module is too old; upgrade its dsi-dkms or dsi-module package and reboot it")]
-    OldModule,
+    Module(#[from] NetlinkError),
     #[error("another capture is running on it")]
     Capturing,
     #[error("the capture exceeds its manager's limits")]
@@ -39,15 +37,6 @@ enum InspectError {
     Unknown,
     #[error("the request crashed; this is a bug in smd")]
     Crashed,
-}
-
-impl From<NetlinkError> for InspectError {
-    fn from(error: NetlinkError) -> Self {
-        match is_unsupported(&error) {
-            true => Self::OldModule,
-            false => Self::Module(error),
-        }
-    }
 }
 
 /// The state that all inspection requests share, across connections to servers.

@@ -6,5 +6,5 @@ mod node_map;
 pub mod operations;
 pub(crate) mod thread;
 
-pub(crate) use self::access::is_unsupported;
+pub(crate) use self::access::check_release;
 pub use self::access::{Events, Kernel, KernelAccess, RunningKernel};

@@ -69,13 +69,6 @@ pub enum LeaveError {
     /// The release is not valid on this node.
     #[error("the release was refused, and the node has not left: {0}")]
     Refused(String),
-    /// The running module does not know releases.
-    #[error(
-        "the running module is too old to verify a release, and the node has not left. If `rmmod dsm` succeeds, run \
-         this command again. Otherwise run `{}`, and reboot",
-        Family::local().remove_dsi()
-    )]
-    OldModule,
     /// The module does not answer.
     #[error(transparent)]
     Module(#[from] NetlinkError),

@@ -197,7 +197,7 @@ pub struct StoredPeers {
     /// The keys of at most two epochs, sorted by epoch.
     #[prost(message, repeated, tag = "2")]
     pub keys: Vec<v1::Keys>,
-    /// The server's identifier for this map and these keys, on which updates are based. Empty if they arrived separately.
+    /// The server's identifier for this map and these keys, on which updates are based. Empty if the server must send all of them.
     #[prost(bytes = "vec", tag = "3")]
     pub tag: Vec<u8>,
     /// How long the other nodes are trusted while no server is reachable, in seconds; 0 means no limit.
@@ -303,21 +303,6 @@ impl StoredPeers {
         Some(left)
     }
 
-    /// Adds a server's keys of one epoch. The two newest epochs are kept, and at most one is active.
-    pub fn take_keys(&mut self, keys: v1::Keys) {
-        if keys.active {
-            self.keys.iter_mut().for_each(|known| known.active = false);
-        }
-        for old in self.keys.extract_if(.., |known| known.epoch == keys.epoch) {
-            wipe(old);
-        }
-        self.keys.push(keys);
-        self.keys.sort_by_key(|known| known.epoch);
-        while self.keys.len() > 2 {
-            wipe(self.keys.remove(0));
-        }
-    }
-
     /// Validates the stored map and keys; `None` if there is no map.
     pub fn read(&self, own: u32) -> Result<Option<Peers>, PeersError> {
         self.read_into(own, &mut Owners::default())
@@ -372,30 +357,6 @@ mod tests {
             self_snid: 1,
             network: None,
         }
-    }
-
-    #[test]
-    fn keys_of_the_two_newest_epochs_are_kept_and_one_is_active() {
-        let mut stored = StoredPeers::default();
-        let keys = |epoch, active| v1::Keys {
-            epoch,
-            active,
-            ..v1::Keys::default()
-        };
-        let known = |stored: &StoredPeers| -> Vec<(u32, bool)> {
-            let known = stored.keys.iter();
-            known.map(|keys| (keys.epoch, keys.active)).collect()
-        };
-        stored.take_keys(keys(1, true));
-        stored.take_keys(keys(2, false));
-        assert_eq!(known(&stored), [(1, true), (2, false)]);
-        stored.take_keys(keys(2, true));
-        stored.take_keys(keys(1, false));
-        assert_eq!(known(&stored), [(1, false), (2, true)]);
-        // The node was offline for two key rotations.
-        stored.take_keys(keys(4, true));
-        stored.take_keys(keys(3, false));
-        assert_eq!(known(&stored), [(3, false), (4, true)]);
     }
 
     #[test]

@@ -185,7 +185,7 @@ impl ServerLink {
     /// reports the message is dropped, so send it again after [`LinkEvent::Connected`].
     pub fn send(&self, body: from_manager::Body) {
         // A request for label keys is always sent, because a server may hand out keys on demand before all servers
-        // accept reports. An older server ignores the request.
+        // accept reports.
         if !*self.connection.borrow() && !matches!(body, from_manager::Body::Contacts(_)) {
             return;
         }

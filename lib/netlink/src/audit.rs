@@ -69,9 +69,9 @@ pub struct Event {
     pub suppressed: u64,
     /// The hook that made the decision.
     pub hook: String,
-    /// Distinguishes one load of the module from another; 0 from an older module.
+    /// Distinguishes one load of the module from another.
     pub instance: u64,
-    /// The node's phase at the time of the decision; `None` from an older module.
+    /// The node's phase at the time of the decision; `None` if this program does not know it.
     pub phase: Option<Phase>,
 }
 

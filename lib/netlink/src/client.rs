@@ -106,7 +106,7 @@ impl Netlink {
         })
     }
 
-    /// The listed paths that the module cannot follow to their files. An older module reports none. Needs `CAP_MAC_ADMIN`.
+    /// The listed paths that the module cannot follow to their files. Needs `CAP_MAC_ADMIN`.
     ///
     /// # Errors
     /// See [`NetlinkError`].
@@ -175,8 +175,7 @@ impl Netlink {
     /// Has the module verify this node's release. It can then be unloaded, until it gets another policy or is replaced.
     ///
     /// # Errors
-    /// Refused, with the module's reason: `ENOKEY` if too few of its signers have signed. An older module answers
-    /// `EOPNOTSUPP`.
+    /// Refused, with the module's reason: `ENOKEY` if too few of its signers have signed.
     pub fn node_release(&mut self, release: &[u8], signature: &[u8]) -> Result<(), NetlinkError> {
         let release = fits(operation::NODE_RELEASE, "release", release)?;
         let signature = fits(operation::NODE_RELEASE, "signature", signature)?;
@@ -251,7 +250,7 @@ impl Netlink {
     /// addresses. A network that another node has moves to this one.
     ///
     /// # Errors
-    /// Refused if the node is not in the map, a limit of [`dsi_engine::network`] is exceeded, or the module is too old.
+    /// Refused if the node is not in the map, or a limit of [`dsi_engine::network`] is exceeded.
     pub fn networks_set(
         &mut self,
         snid: u32,
@@ -269,7 +268,7 @@ impl Netlink {
     /// Replaces this node's private networks: those that exist only inside it, such as its containers'.
     ///
     /// # Errors
-    /// Refused if there are too many, or the module is too old.
+    /// Refused if there are too many.
     pub fn private_networks_set(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
         let request = Payload::new(operation::NETWORKS_SET);
         self.order(request.bytes(networks::NETWORKS, &encode_networks(networks)?))
@@ -278,7 +277,7 @@ impl Netlink {
     /// Replaces the addresses and networks of quarantined and removed nodes.
     ///
     /// # Errors
-    /// Refused if there are too many, or the module is too old.
+    /// Refused if there are too many. The module of release 1.1.0 answers `EOPNOTSUPP`.
     pub fn blocked_set(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
         let request = Payload::new(operation::BLOCKED_SET);
         self.order(request.bytes(networks::NETWORKS, &encode_networks(networks)?))
@@ -287,7 +286,7 @@ impl Netlink {
     /// Gives each pod's address to a node, or removes it if the SnID is 0. The module keeps `stamp` with it.
     ///
     /// # Errors
-    /// Refused if there are too many, or the module is too old. Some of the addresses may then be set.
+    /// Refused if there are too many. Some of the addresses may then be set.
     pub fn pods_set(&mut self, entries: &[(IpAddr, u16)], stamp: u32) -> Result<(), NetlinkError> {
         entries.chunks(CHUNK / 18).try_for_each(|entries| {
             let mut bytes = Vec::new();
@@ -303,7 +302,7 @@ impl Netlink {
     /// Removes the pods' addresses that were set with another stamp.
     ///
     /// # Errors
-    /// Refused if the module is too old.
+    /// See [`NetlinkError`].
     pub fn pods_prune(&mut self, stamp: u32) -> Result<(), NetlinkError> {
         let request = Payload::new(operation::PODS_SET).u32(pods::STAMP, stamp);
         self.order(request.u32(pods::PRUNE, 1))
@@ -313,7 +312,7 @@ impl Netlink {
     /// labels unless the policy is enforcing.
     ///
     /// # Errors
-    /// Refused if labels cannot use the number, or the module is too old.
+    /// Refused if labels cannot use the number.
     pub fn transport_set(&mut self, label_option: u8, probing: bool) -> Result<(), NetlinkError> {
         let request = Payload::new(operation::TRANSPORT_SET)
             .u32(transport::LABEL_OPTION, label_option.into())
@@ -324,7 +323,7 @@ impl Netlink {
     /// Records whether labelled packets reach these nodes, directly or through the tunnel.
     ///
     /// # Errors
-    /// Refused if the module is too old.
+    /// See [`NetlinkError`].
     pub fn paths_set(&mut self, snids: &[u16], verified: bool) -> Result<(), NetlinkError> {
         let attribute = if verified {
             transport::VERIFIED
@@ -349,7 +348,7 @@ impl Netlink {
     /// applies to packets at once. The module also sweeps if the connection closes, or makes no change for 5 seconds.
     ///
     /// # Errors
-    /// An older module answers `EOPNOTSUPP`, and sweeps for each change.
+    /// See [`NetlinkError`].
     pub fn batch_begin(&mut self) -> Result<(), NetlinkError> {
         self.order(Payload::new(operation::BATCH_BEGIN))
     }
@@ -404,7 +403,7 @@ impl Netlink {
     /// holds after the client has exited.
     ///
     /// # Errors
-    /// `ENOTCONN` for any other descriptor. A module that predates the workload socket answers `EINVAL`.
+    /// `ENOTCONN` for any other descriptor.
     pub fn peer_scid(&mut self, connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
         let descriptor = connection.as_raw_fd().cast_unsigned();
         let request = Payload::new(operation::TASK_GET).u32(task::PEER_OF, descriptor);
@@ -424,7 +423,7 @@ impl Netlink {
     }
 
     /// Moves a running process from `default` into a zone, together with its sockets that are not established TCP
-    /// connections. A module that reads no image newer than version 5 does not support this.
+    /// connections.
     ///
     /// # Errors
     /// As for [`Self::task_set`], and `EBUSY` if the process is not in `default`.
@@ -439,7 +438,7 @@ impl Netlink {
     /// under `port`.
     ///
     /// # Errors
-    /// As for [`Self::task_adopt`]. A module that does not know the attribute answers `EINVAL`, and moves nothing.
+    /// As for [`Self::task_adopt`].
     pub fn move_proxy(&mut self, pid: u32, scid: u32, port: u16) -> Result<(), NetlinkError> {
         let request = Payload::new(operation::TASK_SET)
             .u32(task::PID, pid)
@@ -459,7 +458,7 @@ impl Netlink {
     /// Returns and clears what the module has recorded. Call it about once a second, from one program on a node.
     ///
     /// # Errors
-    /// Refused with `EOPNOTSUPP` by a module that records nothing.
+    /// See [`NetlinkError`].
     pub fn records_take(&mut self) -> Result<Records, NetlinkError> {
         self.words(operation::RECORDS_TAKE, read_records)
     }

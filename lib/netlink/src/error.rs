@@ -13,6 +13,15 @@ pub enum NetlinkError {
     /// The kernel has no family `dsi`.
     #[error("the kernel module dsm is not loaded: load it with `modprobe dsm` or `insmod dsm.ko`")]
     ModuleNotLoaded,
+    /// The module is older than the previous release.
+    #[error(
+        "the loaded dsm.ko is of release {version}, which is too old, and keeps enforcing what it has; upgrade this \
+         node to release 1.1.0 first, or reboot it with the new module"
+    )]
+    OldModule {
+        /// The module's release.
+        version: String,
+    },
     /// The caller lacks the capability that the request needs.
     #[error("{operation}: not permitted: {}", .message.as_deref().unwrap_or(NEEDS))]
     Permission {

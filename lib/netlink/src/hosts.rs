@@ -80,7 +80,7 @@ impl HostEvents {
     /// Subscribes.
     ///
     /// # Errors
-    /// The module is not loaded or is too old, or the caller lacks `CAP_SYS_ADMIN`.
+    /// The module is not loaded, or the caller lacks `CAP_SYS_ADMIN`.
     pub fn open() -> Result<Self, NetlinkError> {
         let commands = &[operation::DNS_REPLY, operation::HOST_QUESTION];
         let events = Repeated::open(commands, |family| family.hosts, read_event)?;
@@ -138,14 +138,14 @@ pub(crate) fn read_event(attributes: Attributes<'_>) -> Result<HostEvent, Decode
     }))
 }
 
-pub(crate) fn read_hosts(bytes: &[u8]) -> Result<Vec<(KnownHost, Option<SystemTime>)>, String> {
+pub(crate) fn read_hosts(bytes: &[u8]) -> Result<Vec<(KnownHost, SystemTime)>, String> {
     let mut all = Vec::new();
     each(bytes, |kind, words| {
         if kind == kind::HOST {
             let (entry, rest) = words.split_first_chunk()?;
             let since =
                 |seconds: &u64| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(*seconds));
-            all.push((KnownHost::decode(*entry), rest.first().and_then(since)));
+            all.push((KnownHost::decode(*entry), rest.first().and_then(since)?));
         }
         Some(())
     })?;
@@ -165,27 +165,18 @@ impl Netlink {
         })
     }
 
-    /// The addresses of host names that the module has.
+    /// The addresses of host names that the module has, each with the time at which it was added or last used.
     ///
     /// # Errors
-    /// An older module answers `EOPNOTSUPP`.
-    pub fn host_list(&mut self) -> Result<Vec<KnownHost>, NetlinkError> {
-        let all = self.host_uses()?.into_iter();
-        Ok(all.map(|(entry, _)| entry).collect())
-    }
-
-    /// The same, each with the time at which it was added or last used. A module of release 1.0 does not know that.
-    ///
-    /// # Errors
-    /// See [`Self::host_list`].
-    pub fn host_uses(&mut self) -> Result<Vec<(KnownHost, Option<SystemTime>)>, NetlinkError> {
+    /// See [`NetlinkError`].
+    pub fn host_uses(&mut self) -> Result<Vec<(KnownHost, SystemTime)>, NetlinkError> {
         self.words(operation::HOSTS_GET, read_hosts)
     }
 
     /// Aborts the connections to name servers that have these values of [`Segment::stream`].
     ///
     /// # Errors
-    /// A module of release 1.0 answers `EOPNOTSUPP`.
+    /// See [`NetlinkError`].
     pub fn reset_lookups(&mut self, streams: &[u64]) -> Result<(), NetlinkError> {
         streams.chunks(ENTRIES).try_for_each(|streams| {
             let bytes = Vec::from_iter(streams.iter().flat_map(|it| it.to_ne_bytes()));

@@ -20,7 +20,7 @@ impl KeyRequests {
     /// Subscribes to the module's key requests.
     ///
     /// # Errors
-    /// The module is not loaded or is too old, or the caller lacks `CAP_SYS_ADMIN`.
+    /// The module is not loaded, or the caller lacks `CAP_SYS_ADMIN`.
     pub fn open() -> Result<Self, NetlinkError> {
         Repeated::open(&[operation::KEYS_WANTED], |family| family.keys, read).map(Self)
     }
@@ -47,7 +47,7 @@ impl Netlink {
     /// Sets whether the module holds packets to a node without a key and [requests](KeyRequests) it, or sends them unlabelled.
     ///
     /// # Errors
-    /// Refused if the module is too old.
+    /// See [`NetlinkError`].
     pub fn fetching_set(&mut self, fetching: bool) -> Result<(), NetlinkError> {
         self.order(Payload::new(operation::TRANSPORT_SET).u32(transport::FETCHING, fetching.into()))
     }

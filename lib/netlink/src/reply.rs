@@ -42,11 +42,11 @@ pub struct Status {
     pub hooks: Vec<String>,
     /// Counters, in the module's order.
     pub counters: Vec<Counter>,
-    /// The node's phase; `None` if the module does not support phases.
+    /// The node's phase; `None` if this program does not know it.
     pub phase: Option<Phase>,
     /// The number of changes to the policy signers since the anchor.
     pub signers_version: u64,
-    /// A random number chosen when the module was loaded; 0 from a module that does not choose one.
+    /// A random number chosen when the module was loaded.
     pub instance: u64,
 }
 
@@ -148,7 +148,6 @@ mod tests {
         );
         assert_eq!(status.hooks, ["socket_sendmsg:5", "socket_bind:4"]);
         assert_eq!(status.cluster, None, "an all-zero UUID is no cluster");
-        assert_eq!(status.instance, 0, "an older module draws none");
         assert!(status.is_whole);
         assert!(
             read_status(Payload::new(1).attributes()).is_err(),

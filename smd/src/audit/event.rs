@@ -3,18 +3,14 @@
 use dsi_api::v1::AuditEvent;
 use dsi_netlink::Event;
 
-/// Converts a denial to the audit event that servers receive. Its ID is the one that the kernel log shows. If an older
-/// module does not report its instance, the boot ID `boot` takes the instance's place in the ID.
-pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
-    let module_load = match event.instance {
-        0 => boot.to_owned(),
-        // The kernel log shows only the low 32 bits of the instance.
-        instance => format!("{:08x}", instance as u32),
-    };
+/// Converts a denial to the audit event that servers receive. Its ID is the one that the kernel log shows.
+pub fn message(event: &Event, snid: u32) -> AuditEvent {
+    // The kernel log shows only the low 32 bits of the instance.
+    let module_load = event.instance as u32;
     AuditEvent {
         source_process: None,
         target_process: None,
-        id: format!("{snid}-{module_load}-{}", event.id),
+        id: format!("{snid}-{module_load:08x}-{}", event.id),
         node_snid: snid,
         node_name: String::new(),
         time_unix_ns: i64::try_from(event.time_ns).unwrap_or(i64::MAX),
@@ -89,18 +85,12 @@ mod tests {
             instance: 0x1234_5678_0bad_cafe,
             phase: None,
         };
-        assert_eq!(message(&event, 2, "b007b007").id, "2-0badcafe-5");
+        assert_eq!(message(&event, 2).id, "2-0badcafe-5");
         event.instance += 1;
-        assert_eq!(message(&event, 2, "b007b007").id, "2-0badcaff-5");
-        event.instance = 0;
-        assert_eq!(
-            message(&event, 2, "b007b007").id,
-            "2-b007b007-5",
-            "a module that does not say so"
-        );
+        assert_eq!(message(&event, 2).id, "2-0badcaff-5");
         for (number, released) in [(47, "47"), (112, "112"), (132, "sctp")] {
             event.protocol = number;
-            assert_eq!(message(&event, 2, "").protocol, released);
+            assert_eq!(message(&event, 2).protocol, released);
         }
     }
 }

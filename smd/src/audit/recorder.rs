@@ -8,7 +8,6 @@ use dsi_netlink::{FlowRecord, Netlink, NetlinkError, Notice, Reason, Records, Ve
 
 use super::context::NAME_WAIT;
 use super::owners::{Ends, Owners};
-use crate::kernel::is_unsupported;
 use crate::recent::Recent;
 
 /// The use of each policy rule is reported to the server at most this often.
@@ -89,14 +88,13 @@ impl Recorder {
         Collected { notices, report }
     }
 
-    /// Reads the module's records; `None` if the module is absent, too old, or fails.
+    /// Reads the module's records; `None` if the module is absent or fails.
     fn take(&mut self) -> Option<Records> {
         let was_open = self.module.is_some();
         let opened = self.module.take().map_or_else(Netlink::open, Ok);
         let taken = opened.and_then(|module| self.module.insert(module).records_take());
         match &taken {
             Ok(_) => self.failing = false,
-            Err(error) if is_unsupported(error) => {}
             // The connection may be to an earlier load of the module. The next pass opens a new one.
             Err(error) => {
                 self.module = None;

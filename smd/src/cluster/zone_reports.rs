@@ -5,7 +5,6 @@ use std::time::Duration;
 use dsi_api::v1::Hosts;
 use dsi_api::v1::zone_reports_client::ZoneReportsClient;
 use tokio::sync::watch;
-use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::hosts::Reported;
@@ -24,22 +23,19 @@ pub(super) async fn send(channel: Channel, mut link: ZoneLink) {
         let exchange = async {
             match client.report_zones(report).await {
                 Ok(order) => orders.send(order.into_inner()),
-                // A server of an earlier release takes no reports.
-                Err(status) if status.code() == Code::Unimplemented => return false,
                 Err(status) => {
                     tracing::debug!(%status, "cannot send the zone report");
                     tokio::time::sleep(RETRY).await;
-                    return true;
+                    return;
                 }
             }
             std::future::pending().await
         };
-        let continues = tokio::select! {
-            continues = exchange => continues,
-            changed = link.reports.changed() => changed.is_ok(),
-        };
-        if !continues {
-            break;
+        tokio::select! {
+            () = exchange => {}
+            changed = link.reports.changed() => if changed.is_err() {
+                break;
+            },
         }
     }
 }
@@ -57,7 +53,6 @@ pub(super) async fn send_hosts(channel: Channel, mut reported: watch::Receiver<R
         }
         match client.report_hosts(Hosts::from(hosts)).await {
             Ok(_) => sent = last,
-            Err(status) if status.code() == Code::Unimplemented => return,
             Err(status) => {
                 tracing::debug!(%status, "cannot send the names of hosts");
                 tokio::time::sleep(RETRY).await;

@@ -126,7 +126,6 @@ impl Classifier {
                     question.into_iter().for_each(|it| self.dispatch(it));
                 }
                 Err(error) => {
-                    // An old module never asks about containers, and refuses the policies that would need it to.
                     if is_needed && current.is_some() && !std::mem::replace(&mut has_warned, true) {
                         tracing::error!(%error, "cannot receive the module's questions; containers will not start");
                     }

@@ -101,8 +101,8 @@ pub(super) fn of_starting(host: &Host, pid: u32) -> Vec<Proxy> {
 /// A proxy could not be moved.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{PROGRAM} (pid {pid}) stays in default, where it hides clients from its container's rules ({source}); upgrade the \
-     module, or set \"userland-proxy\": false in /etc/docker/daemon.json"
+    "{PROGRAM} (pid {pid}) stays in default, where it hides clients from its container's rules ({source}); set \
+     \"userland-proxy\": false in /etc/docker/daemon.json"
 )]
 pub(crate) struct Unmoved {
     pub(super) pid: u32,

@@ -39,9 +39,6 @@ impl<F: FnOnce()> Driver<F> {
                 hello.has_relay = self.config.relay.is_some();
                 self.announced_format = self.image_format.load(Ordering::Relaxed);
                 hello.image_format = self.announced_format;
-                hello
-                    .contacts
-                    .take_if(|_| !self.can_fetch.load(Ordering::Relaxed));
                 self.link = Some(Connection::start(
                     self.directory.clone(),
                     self.servers.borrow().clone(),

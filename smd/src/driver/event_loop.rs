@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use dsi_api::v1::{FromManager, PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
 use dsi_transport::address::ServerAddress;
@@ -58,7 +58,6 @@ pub(super) struct Driver<F> {
     pub(super) image_format: Arc<AtomicU32>,
     /// Its value in the last `Hello`.
     pub(super) announced_format: u32,
-    pub(super) can_fetch: Arc<AtomicBool>,
     pub(super) scanner: Scanner,
     pub(super) host_reports: watch::Sender<Reported>,
     /// The boot guard's marker file, until it is created. That happens once the kernel has a policy.

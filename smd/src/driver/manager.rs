@@ -225,7 +225,7 @@ impl Manager {
             .with_hosts(hosts)
             .with_cloud_identity(self.directory.is_cloud_member())
             .reporting_to(links.link("access-control").server);
-        let (image_format, can_fetch) = (operator.image_format(), operator.can_fetch());
+        let image_format = operator.image_format();
         let kernel = KernelThread::start(operator, access_control)?;
         // The seed determines the audit stream's ID, by which servers distinguish two runs of a manager.
         let seed = getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
@@ -298,7 +298,6 @@ impl Manager {
             kernel,
             image_format,
             announced_format: 0,
-            can_fetch,
             scanner,
             host_reports,
             marker: self.marker.clone(),

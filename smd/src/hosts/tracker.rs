@@ -174,7 +174,6 @@ impl Tracker {
         match self.connect_to_module() {
             Ok(()) => self.is_failing = false,
             Err(error) if std::mem::replace(&mut self.is_failing, true) => drop(error),
-            // A module that is too old for this also refuses every policy with names.
             Err(error) => tracing::info!(%error, "cannot follow DNS answers; retrying"),
         }
         if self.resolved.is_none()
@@ -363,10 +362,8 @@ impl Tracker {
 
 /// The module's addresses, each with its last use.
 fn loaded(module: &mut Netlink) -> Result<Vec<(KnownHost, SystemTime)>, NetlinkError> {
-    // A use is no answer that a process waits for. An older module records no uses.
+    // A use is no answer that a process waits for.
     let latest = SystemTime::now() - RECENT;
     let all = module.host_uses()?.into_iter();
-    Ok(all
-        .map(|(it, used)| (it, used.unwrap_or(latest).min(latest)))
-        .collect())
+    Ok(all.map(|(host, used)| (host, used.min(latest))).collect())
 }

@@ -413,7 +413,6 @@ fn check(
         addresses: known,
         ..
     } = response;
-    // A server of an earlier release does not return the node's addresses.
     let known: Vec<IpAddr> = known.iter().filter_map(|text| text.parse().ok()).collect();
     let addresses = if known.is_empty() { addresses } else { known };
     let cluster = Uuid::from_slice(&cluster_uuid)

@@ -59,14 +59,12 @@ impl Levels {
         let zones = wanted.zones.iter().map(|(scid, it)| (*scid, level(*it)));
         let mut zones: Vec<_> = zones.collect();
         zones.sort_by_key(|(scid, _)| *scid);
-        let is_default = default == Level::Flows && zones.is_empty();
         let access = self.access.clone();
         let set = tokio::task::spawn_blocking(move || {
             let _guard = guard;
             Ok(access.inspect()?.set_levels(default, &zones)?)
         });
         match set.await.unwrap_or(Err(InspectError::Crashed)) {
-            Err(InspectError::OldModule) if is_default => Ok(()),
             // The node's status already shows that the module is not loaded.
             Err(InspectError::Module(NetlinkError::ModuleNotLoaded)) => Ok(()),
             result => result,

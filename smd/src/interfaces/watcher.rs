@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::classify::Inventory;
 use super::rtnetlink::{self, Changes};
 use crate::config::AddressSettings;
-use crate::kernel::{KernelAccess, is_unsupported};
+use crate::kernel::KernelAccess;
 use crate::pods::{Found, Pods, Setup};
 use crate::service_link::{LinkEvent, ServiceLink};
 use crate::store::directory::NodeDescription;
@@ -202,14 +202,8 @@ impl Watcher {
                 ),
                 true,
             ),
-            Err(error) if !is_unsupported(&error) => {
-                (format!("cannot load the private networks: {error}"), false)
-            }
-            Err(_) if !private.is_empty() => (
-                "the kernel module is too old for private networks; upgrade dsm.ko".to_owned(),
-                true,
-            ),
-            _ => (scan.warning.unwrap_or_default().to_owned(), true),
+            Err(error) => (format!("cannot load the private networks: {error}"), false),
+            Ok(()) => (scan.warning.unwrap_or_default().to_owned(), true),
         };
         if text.is_empty() {
             tracing::debug!(?private, "loaded the private networks");

@@ -10,7 +10,6 @@ use dsi_netlink::{
     AuditSubscription, Netlink, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey,
 };
 use ipnet::IpNet;
-use rustix::io::Errno;
 
 use crate::inspection::Inspect;
 use crate::scan::{ProcFs, Processes};
@@ -20,9 +19,7 @@ pub trait Kernel: Send {
     /// Reads the module's state and counters.
     fn status(&mut self) -> Result<Status, NetlinkError>;
     /// The newest policy image version that the module reads.
-    fn image_format(&mut self) -> Result<u32, NetlinkError> {
-        Ok(dsi_engine::image::FORMAT)
-    }
+    fn image_format(&mut self) -> Result<u32, NetlinkError>;
     /// Gives this process the management ScID. Returns whether it had a different ScID before.
     fn claim_management(&mut self) -> Result<bool, NetlinkError>;
     /// Sets the node's SnID, its cluster, and the trust anchor for policies.
@@ -35,9 +32,7 @@ pub trait Kernel: Send {
     /// Sets the node's lifecycle phase.
     fn set_phase(&mut self, phase: Phase) -> Result<(), NetlinkError>;
     /// Lets a zone reach a cloud's metadata service only by a rule that names it.
-    fn guard_metadata(&mut self) -> Result<(), NetlinkError> {
-        Err(unsupported("config-set"))
-    }
+    fn guard_metadata(&mut self) -> Result<(), NetlinkError>;
     /// Gives the module the next set of policy signers, signed by the signers that it currently trusts.
     fn change_signers(&mut self, set: &[u8], signature: &[u8]) -> Result<(), NetlinkError>;
     /// Installs a policy, and returns the version that is then active.
@@ -54,40 +49,24 @@ pub trait Kernel: Send {
     /// Replaces a node's networks and unlisted addresses.
     fn set_networks(
         &mut self,
-        _snid: u32,
-        _networks: &[IpNet],
-        _unlisted: &[IpAddr],
-    ) -> Result<(), NetlinkError> {
-        Err(unsupported("networks-set"))
-    }
+        snid: u32,
+        networks: &[IpNet],
+        unlisted: &[IpAddr],
+    ) -> Result<(), NetlinkError>;
     /// Replaces this node's private networks.
-    fn set_private_networks(&mut self, _networks: &[IpNet]) -> Result<(), NetlinkError> {
-        Err(unsupported("networks-set"))
-    }
+    fn set_private_networks(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError>;
     /// Replaces the addresses and networks of quarantined and removed nodes.
-    fn set_blocked(&mut self, _networks: &[IpNet]) -> Result<(), NetlinkError> {
-        Err(unsupported("blocked-set"))
-    }
+    fn set_blocked(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError>;
     /// Sets the option number of labels, and whether only verified nodes get labels while no policy is enforced.
-    fn set_transport(&mut self, _label_option: u8, _probing: bool) -> Result<(), NetlinkError> {
-        Err(unsupported("transport-set"))
-    }
+    fn set_transport(&mut self, label_option: u8, probing: bool) -> Result<(), NetlinkError>;
     /// Sets whether the module holds packets to a node without a key, and requests that key.
-    fn set_fetching(&mut self, _fetching: bool) -> Result<(), NetlinkError> {
-        Err(unsupported("transport-set"))
-    }
+    fn set_fetching(&mut self, fetching: bool) -> Result<(), NetlinkError>;
     /// The zone of the client of an accepted AF_UNIX connection.
-    fn peer_scid(&mut self, _connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
-        Err(unsupported("task-get"))
-    }
+    fn peer_scid(&mut self, connection: BorrowedFd<'_>) -> Result<u32, NetlinkError>;
     /// Lets the following changes of the node map share one sweep of the sockets.
-    fn begin_batch(&mut self) -> Result<(), NetlinkError> {
-        Err(unsupported("batch-begin"))
-    }
+    fn begin_batch(&mut self) -> Result<(), NetlinkError>;
     /// Runs that sweep, if a node has lost an address.
-    fn end_batch(&mut self) -> Result<(), NetlinkError> {
-        Err(unsupported("batch-end"))
-    }
+    fn end_batch(&mut self) -> Result<(), NetlinkError>;
     /// Removes a node from the node map.
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError>;
     /// Sets this node's receive secret of an epoch.
@@ -99,17 +78,16 @@ pub trait Kernel: Send {
     ) -> Result<(), NetlinkError>;
 }
 
-fn unsupported(operation: &'static str) -> NetlinkError {
-    NetlinkError::Refused {
-        operation,
-        errno: Errno::OPNOTSUPP.raw_os_error(),
-        message: None,
-    }
-}
+/// The newest policy image version that the module of the previous release reads.
+const OLDEST_IMAGE_FORMAT: u32 = 11;
 
-/// Whether the module is too old for the request.
-pub(crate) fn is_unsupported(error: &NetlinkError) -> bool {
-    error.errno() == Some(Errno::OPNOTSUPP.raw_os_error())
+/// Refuses a module that is older than the previous release.
+pub(crate) fn check_release(kernel: &mut dyn Kernel) -> Result<(), NetlinkError> {
+    if kernel.image_format()? >= OLDEST_IMAGE_FORMAT {
+        return Ok(());
+    }
+    let version = kernel.status()?.module_version;
+    Err(NetlinkError::OldModule { version })
 }
 
 /// A membership in the module's audit group. Calls block for at most the time given.
@@ -133,9 +111,7 @@ pub trait KernelAccess: Send + Sync + 'static {
         Ok(Vec::new())
     }
     /// Connects to the module for the inspection service.
-    fn inspect(&self) -> Result<Box<dyn Inspect>, NetlinkError> {
-        Err(unsupported("socket-get"))
-    }
+    fn inspect(&self) -> Result<Box<dyn Inspect>, NetlinkError>;
     /// Whether the module is in the kernel that this process runs on, so that this machine's interfaces are the node's.
     fn is_local(&self) -> bool {
         false

@@ -19,7 +19,6 @@ pub(crate) fn start(link: ServiceLink, service: Service) -> io::Result<()> {
         while link.state.has_changed().is_ok() {
             match service.guard(|| forward(&link, &service)) {
                 Some(Ok(())) => {}
-                // An old module never requests label keys, and gets all of them in advance.
                 Some(Err(error)) => {
                     tracing::debug!(%error, "cannot receive the module's requests for keys");
                     thread::sleep(POLL);

@@ -10,8 +10,9 @@ use dsi_engine::label::OPTION_TYPE;
 use dsi_engine::network::{MAX_BLOCKED, is_label_option, is_link_local};
 use dsi_netlink::{NetlinkError, Phase, TxKey};
 use ipnet::IpNet;
+use rustix::io::Errno;
 
-use super::access::{Kernel, is_unsupported};
+use super::access::Kernel;
 use crate::peers::{Keys, NodeMap, Peers};
 
 /// The most problems that the node's error names. The log has all of them.
@@ -40,7 +41,6 @@ pub(super) struct LoadedMap {
     extras: BTreeMap<u32, Vec<Extra>>,
     /// The nodes for which the module refused a request, and why. The next load tries them again.
     refused: BTreeMap<u32, String>,
-    lacks_networks: bool,
     takes_link_local: bool,
     /// The blocked addresses and networks that the module has; `None` if they are unknown.
     blocked: Option<Vec<IpNet>>,
@@ -72,11 +72,10 @@ impl LoadedMap {
         wanted: &Arc<Peers>,
     ) -> Result<(), NetlinkError> {
         let status = kernel.status()?;
-        // The phase is set only if it differs from the module's. An old module without phases counts as being in the
-        // default phase.
-        let phase_set = match wanted.map.phase {
-            phase if phase != status.phase.unwrap_or(Phase::Execution) => kernel.set_phase(phase),
-            _ => Ok(()),
+        let phase_set = if status.phase == Some(wanted.map.phase) {
+            Ok(())
+        } else {
+            kernel.set_phase(wanted.map.phase)
         };
         // A module that refuses the phase still gets the map, because a node may have been removed.
         let phase_refused = refusal(phase_set)?;
@@ -100,8 +99,7 @@ impl LoadedMap {
         if wanted.map.on_demand {
             problems.extend(self.set_fetching(kernel, true)?);
         }
-        // A module that is too old for batches sweeps the sockets for each change.
-        let is_batch = refusal(kernel.begin_batch())?.is_none();
+        kernel.begin_batch()?;
         // A node is blocked before it is deleted, so that it is never `outside`.
         let loaded = self
             .set_blocked(kernel, &wanted.map.blocked)
@@ -109,8 +107,7 @@ impl LoadedMap {
                 problems.extend(problem);
                 self.set_nodes(kernel, own, last.as_deref(), wanted)
             });
-        let ended = if is_batch { kernel.end_batch() } else { Ok(()) };
-        loaded.and(ended)?;
+        loaded.and(kernel.end_batch())?;
         if !wanted.map.on_demand {
             self.set_fetching(kernel, false)?;
         }
@@ -120,12 +117,6 @@ impl LoadedMap {
         });
         let refused = self.refused.iter();
         problems.extend(refused.map(|(snid, why)| format!("node {snid}: {why}")));
-        if self.lacks_networks
-            && (wanted.map.nodes.keys()).any(|snid| !self.extras_of(&wanted.map, *snid).is_empty())
-        {
-            problems.push("the kernel module is too old for routed networks, unlisted addresses and more than 8 \
-                           addresses of a node; upgrade dsm.ko".to_owned());
-        }
         if problems != self.problems {
             for problem in &problems {
                 tracing::error!(problem, "part of the node map is not loaded");
@@ -160,7 +151,10 @@ impl LoadedMap {
         let (taken, rest) = wanted.split_at(wanted.len().min(MAX_BLOCKED));
         if self.blocked.as_deref() != Some(taken) {
             match refusal(kernel.set_blocked(taken))? {
-                Some(error) if !is_unsupported(&error) => return Ok(Some(error.to_string())),
+                Some(error) if error.errno() != Some(Errno::OPNOTSUPP.raw_os_error()) => {
+                    return Ok(Some(error.to_string()));
+                }
+                // The module of release 1.1.0 lacks the command.
                 Some(_) if !taken.is_empty() => {
                     let text = "the kernel module is too old to block quarantined and removed nodes; upgrade dsm.ko";
                     return Ok(Some(text.to_owned()));
@@ -194,10 +188,8 @@ impl LoadedMap {
     ) -> Result<Option<String>, NetlinkError> {
         if self.fetching != Some(fetching)
             && let Some(error) = refusal(kernel.set_fetching(fetching))?
-            && fetching
         {
-            let text = format!("the kernel module cannot request keys ({error}); upgrade dsm.ko");
-            return Ok(Some(text));
+            return Ok(Some(error.to_string()));
         }
         self.fetching = Some(fetching);
         Ok(None)
@@ -218,15 +210,10 @@ impl LoadedMap {
         let probing = settings.transport != Transport::Direct as i32;
         let wanted = (option.unwrap_or(OPTION_TYPE), probing);
         if self.transport != Some(wanted) {
-            match refusal(kernel.set_transport(wanted.0, probing))? {
-                Some(error) if !is_unsupported(&error) => return Ok(Some(error.to_string())),
-                Some(_) if wanted != (OPTION_TYPE, false) => {
-                    let text =
-                        "the kernel module is too old for the cluster's transport; upgrade dsm.ko";
-                    return Ok(Some(text.to_owned()));
-                }
-                _ => self.transport = Some(wanted),
+            if let Some(error) = refusal(kernel.set_transport(wanted.0, probing))? {
+                return Ok(Some(error.to_string()));
             }
+            self.transport = Some(wanted);
         }
         let is_invalid = option.is_none() && number != 0;
         Ok(
@@ -404,14 +391,8 @@ impl LoadedMap {
         wanted: &[Extra],
     ) -> Result<(), NetlinkError> {
         let loaded = self.extras.remove(&snid).unwrap_or_default();
-        let (accepted, refused) = set_acceptable(&loaded, wanted, |extras| {
-            if self.lacks_networks {
-                return Ok(());
-            }
-            let result = send_extras(kernel, snid, extras);
-            self.lacks_networks = result.as_ref().is_err_and(is_unsupported);
-            if self.lacks_networks { Ok(()) } else { result }
-        })?;
+        let (accepted, refused) =
+            set_acceptable(&loaded, wanted, |extras| send_extras(kernel, snid, extras))?;
         self.note(snid, refused);
         self.extras.insert(snid, accepted);
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use dsi_api::v1::{Contacts, SignerChange, from_manager};
 use dsi_bundle::policy::VerifiedPolicy;
@@ -11,7 +11,7 @@ use dsi_daemon::watchdog::Progress;
 use dsi_engine::image::{FORMAT, Image};
 use dsi_netlink::{NetlinkError, Status};
 
-use super::access::{Kernel, KernelAccess};
+use super::access::{Kernel, KernelAccess, check_release};
 use super::node_map::LoadedMap;
 use crate::hosts::Hosts;
 use crate::peers::{Peers, Taken};
@@ -103,7 +103,6 @@ pub struct Executor {
     kernel: Option<Box<dyn Kernel>>,
     identity: Identity,
     image_format: Arc<AtomicU32>,
-    can_fetch: Arc<AtomicBool>,
     map: LoadedMap,
     /// Where the skipped entries of the node map are reported.
     server: Option<ServerLink>,
@@ -120,7 +119,6 @@ impl Executor {
             kernel: None,
             identity,
             image_format: Arc::new(FORMAT.into()),
-            can_fetch: Arc::new(true.into()),
             map: LoadedMap::default(),
             server: None,
             progress: Progress::default(),
@@ -157,11 +155,6 @@ impl Executor {
     /// The newest policy image version that both this manager and the current module can read.
     pub(crate) fn image_format(&self) -> Arc<AtomicU32> {
         self.image_format.clone()
-    }
-
-    /// Whether the module that was set up last can request label keys on demand.
-    pub(crate) fn can_fetch(&self) -> Arc<AtomicBool> {
-        self.can_fetch.clone()
     }
 
     /// The outcome of an operation that panicked. The module is then set up again.
@@ -279,24 +272,22 @@ impl Executor {
             signers_version: known,
             ..
         } = kernel.status()?;
+        // Under a module that is too old, the manager still needs its ScID to report that to a server.
         let relabelled = kernel.claim_management()?;
+        check_release(kernel.as_mut())?;
         let format = kernel.image_format()?.min(FORMAT);
         self.image_format.store(format, Ordering::Relaxed);
-        let fetching = kernel.set_fetching(peers.is_some_and(|it| it.map.on_demand));
-        self.can_fetch.store(fetching.is_ok(), Ordering::Relaxed);
         let node = &self.identity.node;
         let configured = kernel.configure(
             node.snid,
             node.cluster.as_bytes(),
             &self.identity.anchor_der,
         );
-        let unguarded = self
-            .is_cloud_member
-            .then(|| kernel.guard_metadata().err())
-            .flatten();
-        let unguarded = unguarded.map(|it| {
-            format!("zones can reach the cloud's metadata service; upgrade dsm.ko: {it}")
-        });
+        let guarded = if self.is_cloud_member {
+            kernel.guard_metadata()
+        } else {
+            Ok(())
+        };
         // Replay in the original order: the policy must precede later signer changes, which may revoke its signer.
         let then = policy.map_or(signers.version(), VerifiedPolicy::signers_version);
         let changes = signers.after(known);
@@ -345,9 +336,9 @@ impl Executor {
             relabelled,
             configuration_fault: configured
                 .and(signers_set)
+                .and(guarded)
                 .err()
-                .map(|error| error.to_string())
-                .or(unguarded),
+                .map(|error| error.to_string()),
             peers_fault: peers_set
                 .and_then(Result::err)
                 .map(|error| error.to_string()),

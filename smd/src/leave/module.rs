@@ -37,6 +37,7 @@ impl Module {
 
     /// Passes the release to the module, which then allows unloading.
     pub(super) fn release(mut self, signed: Option<&SignedRelease>) -> Result<(), LeaveError> {
+        crate::kernel::check_release(&mut self.netlink)?;
         let signed = signed.ok_or(LeaveError::NoRelease {
             snid: self.status.snid,
             policy_version: self.status.policy_version,
@@ -44,7 +45,6 @@ impl Module {
         self.submit(signed)
             .map_err(|error| match error.kernel_message() {
                 Some(message) => LeaveError::Refused(message.to_owned()),
-                None if is(&error, Errno::OPNOTSUPP) => LeaveError::OldModule,
                 None => error.into(),
             })
     }

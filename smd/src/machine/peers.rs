@@ -61,7 +61,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn receive_peers(&mut self, new_peers: StoredPeers, actions: &mut Vec<Action>) {
+    fn receive_peers(&mut self, new_peers: StoredPeers, actions: &mut Vec<Action>) {
         match self.peers.replace(new_peers, self.identity.node.snid) {
             Ok(()) => {
                 self.want_peers();

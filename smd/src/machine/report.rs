@@ -71,7 +71,7 @@ impl Machine {
             path,
             source_process: ends.source,
             target_process: ends.target,
-            ..audit::message(event, self.identity.node.snid, &self.boot)
+            ..audit::message(event, self.identity.node.snid)
         };
         match notice {
             Notice::Denial(event) => self.queue.push(message(&event, String::new())),

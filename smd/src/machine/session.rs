@@ -102,10 +102,7 @@ impl Machine {
     pub(super) fn received(&mut self, message: ToManager, actions: &mut Vec<Action>) {
         // Any message shows that the server works, so the backoff is reset.
         self.attempts = 0;
-        self.informed |= matches!(
-            message.body,
-            Some(to_manager::Body::Peers(_) | to_manager::Body::Nodes(_))
-        );
+        self.informed |= matches!(message.body, Some(to_manager::Body::Peers(_)));
         if let Some(
             to_manager::Body::Policy(_)
             | to_manager::Body::PolicyDelta(_)
@@ -126,20 +123,6 @@ impl Machine {
                 self.receive_signers(signers.changes, actions)
             }
             Some(to_manager::Body::Peers(update)) => self.peers_received(update, actions),
-            // Only servers of earlier releases send the node map and the keys as separate messages.
-            Some(to_manager::Body::Nodes(map)) => {
-                self.accepts_reports = map.network.is_some();
-                let mut peers = self.peers.stored.clone();
-                peers.map = Some(map);
-                peers.tag.clear();
-                peers.on_demand = false;
-                self.receive_peers(peers, actions);
-            }
-            Some(to_manager::Body::Keys(keys)) => {
-                let mut peers = self.peers.stored.clone();
-                peers.take_keys(keys);
-                self.receive_peers(peers, actions);
-            }
             Some(to_manager::Body::Revocations(revocations)) => {
                 self.peers.stored.revocations = Some(revocations);
                 self.store(StateFile::Peers, actions);
@@ -147,24 +130,13 @@ impl Machine {
             Some(to_manager::Body::AuditTaken(taken)) => self.queue.taken(taken.sequence),
             Some(to_manager::Body::Lease(v1::Lease { seconds, fail_safe })) => {
                 let stored = &mut self.peers.stored;
-                let fail_safe = fail_safe.or_else(|| stored.fail_safe.clone());
                 if stored.lease_s != seconds || stored.fail_safe != fail_safe {
                     (stored.lease_s, stored.fail_safe) = (seconds, fail_safe);
                     self.store(StateFile::Peers, actions);
                 }
             }
-            // The driver or the connection handles these messages. `None` is a kind that only a newer server knows.
-            Some(
-                to_manager::Body::Roots(_)
-                | to_manager::Body::Heartbeat(_)
-                | to_manager::Body::PathCheck(_)
-                | to_manager::Body::TunnelDemand(_)
-                | to_manager::Body::TrustDomains(_)
-                | to_manager::Body::AuditLevels(_)
-                | to_manager::Body::Inspection(_)
-                | to_manager::Body::Servers(_),
-            )
-            | None => {}
+            // The driver or the connection handles the other messages. `None` is a kind that only a newer server knows.
+            _ => {}
         }
     }
 

@@ -48,7 +48,7 @@ fn bundle(signer: &Signer, version: u64, cluster: Uuid) -> v1::PolicyBundle {
     }
 }
 
-fn map(version: u64, nodes: &[u32]) -> ToManager {
+fn node_map(version: u64, nodes: &[u32]) -> v1::Peers {
     let nodes = nodes.iter().map(|&snid| v1::Node {
         snid,
         addresses: vec![format!("192.0.2.{snid}")],
@@ -60,22 +60,36 @@ fn map(version: u64, nodes: &[u32]) -> ToManager {
         self_snid: 1,
         network: None,
     };
-    ToManager {
-        body: Some(to_manager::Body::Nodes(map)),
+    v1::Peers {
+        nodes: map.encode_to_vec().into(),
+        self_snid: 1,
+        ..v1::Peers::default()
     }
 }
 
-fn keys(epoch: u32) -> ToManager {
+fn peers_message(peers: v1::Peers) -> ToManager {
+    ToManager {
+        body: Some(to_manager::Body::Peers(peers)),
+    }
+}
+
+/// A whole node map without keys.
+fn map(version: u64, nodes: &[u32]) -> ToManager {
+    peers_message(node_map(version, nodes))
+}
+
+/// A whole node map with the keys of one epoch.
+fn keyed_map(version: u64, nodes: &[u32], epoch: u32) -> ToManager {
     let keys = v1::Keys {
         epoch,
         receive_secret: vec![1; 16],
-        send: vec![],
         active: true,
-        tunnel_epoch: 0,
+        ..v1::Keys::default()
     };
-    ToManager {
-        body: Some(to_manager::Body::Keys(keys)),
-    }
+    peers_message(v1::Peers {
+        keys: vec![keys],
+        ..node_map(version, nodes)
+    })
 }
 
 fn policy(bundle: v1::PolicyBundle) -> Event {

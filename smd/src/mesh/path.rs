@@ -23,7 +23,7 @@ const STANDBY: Duration = Duration::from_secs(60);
 /// What the transport and the policy require of all paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// Use neither probes nor the tunnel, because the server or the module is too old.
+    /// Use neither probes nor the tunnel, because the cluster has no network settings yet.
     Off,
     /// Never use the tunnel. Probes only report the state of each path.
     Direct,

@@ -98,9 +98,9 @@ impl Mesh {
             let _ = self.link.state.wait_for(|it| it.module != module).await;
             return Ok(());
         }
-        let (labels_probes, now) = (tunnel.labels_probes, Instant::now());
+        let now = Instant::now();
         let demand = Demand::None.next(*self.demanded.borrow_and_update(), now);
-        let Some(inputs) = self.inputs(module, demand, labels_probes) else {
+        let Some(inputs) = self.inputs(module, demand) else {
             return Ok(());
         };
         let nonce = || getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
@@ -112,7 +112,6 @@ impl Mesh {
             mesh: self,
             module,
             load,
-            labels_probes,
             demand,
             applied: Applied::default(),
             outside: Sockets::default(),
@@ -136,19 +135,14 @@ impl Mesh {
     }
 
     /// The node map and the mesh's settings; `None` if `module` is no longer the loaded module instance.
-    fn inputs(
-        &mut self,
-        module: Option<u64>,
-        demand: Demand,
-        labels_probes: bool,
-    ) -> Option<(Arc<Peers>, Settings)> {
+    fn inputs(&mut self, module: Option<u64>, demand: Demand) -> Option<(Arc<Peers>, Settings)> {
         let state = self.link.state.borrow_and_update();
         let peers = state
             .peers
             .clone()
             .filter(|_| module.is_some() && state.module == module)?;
         let policy = state.policy.as_ref().map(|policy| policy.meta());
-        let settings = Settings::new(peers.map.network, policy, demand, labels_probes);
+        let settings = Settings::new(peers.map.network, policy, demand);
         Some((peers, settings))
     }
 
@@ -182,7 +176,6 @@ struct Session<'a> {
     mesh: &'a mut Mesh,
     module: Option<u64>,
     load: ModuleLoad,
-    labels_probes: bool,
     demand: Demand,
     /// What the last pass has left in the kernel.
     applied: Applied,
@@ -279,10 +272,7 @@ impl Session<'_> {
         self.demand = self
             .demand
             .next(*self.mesh.demanded.borrow_and_update(), now);
-        let Some(inputs) = self
-            .mesh
-            .inputs(self.module, self.demand, self.labels_probes)
-        else {
+        let Some(inputs) = self.mesh.inputs(self.module, self.demand) else {
             return false;
         };
         self.follow_labelling();

@@ -48,12 +48,10 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// `labels_probes`: the module is new enough to label probes.
     pub(super) fn new(
         network: Option<NetworkSettings>,
         policy: Option<&PolicyMeta>,
         demand: Demand,
-        labels_probes: bool,
     ) -> Self {
         let network = network.unwrap_or_default();
         let port = |port: u32| u16::try_from(port).unwrap_or(0);
@@ -64,7 +62,6 @@ impl Settings {
             _ if tunnel_port == 0 || probe_port == 0 => Mode::Off,
             _ if all && policy.is_some_and(|it| it.enforcing()) => Mode::Pinned,
             _ if all => Mode::Preferred,
-            _ if !labels_probes => Mode::Off,
             _ if demand == Demand::Active => Mode::Preparing,
             _ if demand != Demand::None => Mode::Auto,
             Transport::Auto => Mode::Auto,
@@ -108,7 +105,7 @@ mod tests {
             (false, DRAIN, Mode::Direct),
         ] {
             demand = demand.next(is_active, start + elapsed);
-            assert_eq!(Settings::new(Some(network), None, demand, true).mode, mode);
+            assert_eq!(Settings::new(Some(network), None, demand).mode, mode);
         }
     }
 }

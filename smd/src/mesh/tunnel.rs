@@ -28,7 +28,6 @@ use super::settings::Settings;
 use super::sockets::underlay;
 use super::vrf;
 use super::wireguard::{self, DEVICE, Device, Key, Peer, SINK, Wireguard};
-use crate::kernel::is_unsupported;
 use crate::peers::{NodeMap, Peers};
 
 /// WireGuard's overhead over IPv6. Over IPv4 it is less, but an endpoint may change its family.
@@ -157,8 +156,6 @@ pub(super) struct Tunnel {
     verified: HashMap<u16, bool>,
     /// The kernel is known to have no device, routes or rules.
     removed: bool,
-    /// Whether the module labels probes and accepts verified paths.
-    pub(super) labels_probes: bool,
     /// Identifies the load of the module under which the tunnel was opened.
     pub(super) instance: u64,
 }
@@ -168,9 +165,7 @@ impl Tunnel {
     /// into the tunnel.
     pub(super) fn open(own: u16, directory: &Path) -> Result<(Self, HashSet<IpNet>), MeshError> {
         let mut module = Netlink::open()?;
-        let labels_probes = !module
-            .paths_set(&[own], true)
-            .is_err_and(|it| is_unsupported(&it));
+        module.paths_set(&[own], true)?;
         let instance = module.status()?.instance;
         let mut routing = Channel::open(NETLINK_ROUTE).map_err(MeshError::Routing)?;
         let mut routes = routing::routes(&mut routing, TABLE).map_err(MeshError::Routing)?;
@@ -185,7 +180,6 @@ impl Tunnel {
             carriers: HashMap::new(),
             verified: HashMap::new(),
             removed: false,
-            labels_probes,
         };
         Ok((tunnel, routes.into_keys().collect()))
     }
@@ -256,9 +250,7 @@ impl Tunnel {
         let gone =
             (self.verified.keys().copied()).filter(|it| !nodes.contains_key(&u32::from(*it)));
         let gone: Vec<u16> = gone.collect();
-        if self.labels_probes {
-            self.module.paths_set(&gone, false)?;
-        }
+        self.module.paths_set(&gone, false)?;
         for snid in gone {
             self.verified.remove(&snid);
         }
@@ -267,9 +259,7 @@ impl Tunnel {
             .iter()
             .filter(|(snid, setup)| selects(setup) && self.verified.get(snid) != Some(&verified));
         let snids: Vec<u16> = setups.map(|it| it.0).collect();
-        if self.labels_probes {
-            self.module.paths_set(&snids, verified)?;
-        }
+        self.module.paths_set(&snids, verified)?;
         self.verified
             .extend(snids.into_iter().map(|snid| (snid, verified)));
         Ok(())

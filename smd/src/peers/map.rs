@@ -31,7 +31,7 @@ pub struct NodeMap {
     pub blocked: Vec<IpNet>,
     /// The tunnel ends of the nodes that have one.
     pub tunnels: BTreeMap<u32, v1::Tunnel>,
-    /// The cluster's network settings; none if the server is too old.
+    /// The cluster's network settings; none until the servers have stored them.
     pub network: Option<v1::NetworkSettings>,
     /// The entries that were skipped.
     pub skipped: Vec<PeersError>,
@@ -102,7 +102,7 @@ impl NodeMap {
                 read.skipped.push(PeersError::SnId(node.snid));
             }
         }
-        // A server of an earlier release sends no phase.
+        // A map that an earlier release has stored may have no phase.
         if let Some(node) = nodes.get(&own).filter(|node| !node.phase.is_empty()) {
             let unknown = || PeersError::Phase(excerpt(&node.phase));
             read.phase = Phase::from_name(&node.phase).ok_or_else(unknown)?;

@@ -15,7 +15,6 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{Batch, Pods};
-use crate::kernel::is_unsupported;
 use crate::peers::Peers;
 use crate::service_link::ServiceLink;
 
@@ -93,7 +92,7 @@ impl Keeper {
             tokio::select! {
                 Some((changes, done)) = deliveries.recv() => {
                     let services = services(&changes);
-                    // A module that is known to be empty needs no command, and may be too old for it.
+                    // A module that is known to be empty needs no command.
                     self.must_prune &= !services.is_empty() || pods.setup.borrow().is_on();
                     self.change(&changes, true).await;
                     if pods.setup.borrow().services != services {
@@ -190,9 +189,6 @@ impl Keeper {
                 self.must_prune &= !prunes;
                 self.loaded = module;
                 return self.failure.clear();
-            }
-            Ok(Err(error)) if is_unsupported(&error) => {
-                "the kernel module is too old for the addresses of pods; upgrade dsm.ko".to_owned()
             }
             Ok(Err(error)) => format!("cannot load the addresses of pods: {error}"),
             Err(error) => error.to_string(),

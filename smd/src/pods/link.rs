@@ -8,8 +8,8 @@ use dsi_api::v1::{PodReport, pod_update};
 use dsi_engine::network::{MAX_CLUSTER_PODS, MAX_PODS};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use super::Pods;
 
@@ -18,11 +18,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Runs until it is dropped. `channel` must be that of the manager's stream.
 pub(crate) async fn run(channel: Channel, pods: Arc<Pods>) {
     loop {
-        match exchange(channel.clone(), &pods).await {
-            // A server of an earlier release has no Kubernetes settings.
-            Err(status) if status.code() == Code::Unimplemented => return,
-            ended => tracing::debug!(?ended, "the stream of pods' addresses has ended"),
-        }
+        let ended = exchange(channel.clone(), &pods).await;
+        tracing::debug!(?ended, "the stream of pods' addresses has ended");
         tokio::time::sleep(RETRY).await;
     }
 }

@@ -19,9 +19,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::limits::NodeLimit;
 use super::zone::{ZoneThread, spawn_runtime};
 use super::{Issuer, Refusal};
-use crate::kernel::{Kernel, KernelAccess, is_unsupported};
+use crate::kernel::{Kernel, KernelAccess};
 use crate::metrics::Metrics;
 use crate::supervisor::{PAUSE, Service};
+use dsi_netlink::NetlinkError;
 
 /// How often the threads of zones without connections are stopped.
 const SWEEP: Duration = Duration::from_secs(60);
@@ -89,12 +90,7 @@ impl Listener {
             *kernel = Some(module);
             Ok(scid)
         };
-        ask().map_err(|error| {
-            match is_unsupported(&error) || error.errno() == Some(Errno::INVAL.raw_os_error()) {
-                true => Refusal::OldModule,
-                false => Refusal::Failed(error.to_string()),
-            }
-        })
+        ask().map_err(|error: NetlinkError| Refusal::Failed(error.to_string()))
     }
 
     fn pass(

@@ -25,9 +25,6 @@ pub enum Refusal {
     /// There is no module, or it has no policy.
     #[error("this node enforces no policy; check `dsictl status`")]
     NoPolicy,
-    /// The module cannot name a connection's zone.
-    #[error("the loaded dsm.ko is too old to identify callers; upgrade it and reboot this node")]
-    OldModule,
     /// The connected server has never sent trust domains.
     #[error(
         "the server has sent no identities; upgrade the servers, which may be too old to issue them"

@@ -102,14 +102,14 @@ async fn levels_reach_the_modules_and_survive_reloads_and_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_module_is_reported_and_stops_a_capture_on_the_other_nodes() {
+async fn module_that_refuses_is_reported_and_stops_a_capture_on_the_other_nodes() {
     let cluster = Cluster::start().await;
     let colby = cluster.node("colby", "192.0.2.2").await;
     let munster = cluster.node("munster", "192.0.2.1").await;
-    munster.kernel.inspection.lock().is_old = true;
+    munster.kernel.inspection.lock().refuses = true;
     let mut client = client(&cluster).await;
     let refused = client.capture(capture(&["colby", "munster"])).await;
-    let why = "node `munster`: its module is too old";
+    let why = "node `munster`: inspection: the module refused";
     assert_refused(refused, Code::FailedPrecondition, why);
     until_stopped(&colby).await;
 
@@ -118,6 +118,7 @@ async fn old_module_is_reported_and_stops_a_capture_on_the_other_nodes() {
     cluster
         .until_node("munster", "it complains", complains)
         .await;
+    munster.kernel.inspection.lock().refuses = false;
     set(&cluster, setting("", 0, AuditLevel::Unspecified)).await;
     let is_content = |node: &v1::Node| node.last_error.is_empty();
     cluster

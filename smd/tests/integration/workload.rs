@@ -380,14 +380,11 @@ async fn node_issues_without_a_server_until_its_ca_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_module_gets_a_new_socket_and_an_old_one_is_named() {
+async fn new_module_gets_a_new_socket() {
     let site = Site::start().await;
     let (_, mut stream) = site.svids(WEB).await;
-    site.node.kernel.replace(true);
+    site.node.kernel.load();
     within("the end", collect(&mut stream)).await.unwrap_err();
-    site.refuses(WEB, Code::Unavailable, "dsm.ko is too old")
-        .await;
-    site.node.kernel.replace(false);
     site.svids(WEB).await;
 }
 

@@ -3,6 +3,7 @@
 use dsi_api::v1::{self, PolicyBundle, UnconfinedCause as Cause};
 use dsi_bundle::signature::sign_detached;
 use dsi_engine::ScId;
+use dsi_engine::image::FORMAT;
 use dsi_testing::{Cluster, until};
 use dsp_schema::{CompileInput, Defaults, Policy};
 use smd::containers::{Description, Membership, Runtime};
@@ -12,6 +13,9 @@ use tonic::Code;
 
 use crate::support::kernel::FakeProcess;
 use crate::support::{ClusterExt as _, Node, assert_refused, bundle, next};
+
+/// The newest image version of release 1.1.0.
+const PREVIOUS_FORMAT: u32 = 11;
 
 const ZONES: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" encryption="optional">
   <contexts><context ScID="30" name="labelled"/></contexts>
@@ -239,9 +243,8 @@ fn former(cluster: &Cluster, version: u64) -> PolicyBundle {
     policy
 }
 
-async fn replace_module(cluster: &Cluster, node: &Node, is_old: bool) {
-    node.kernel.replace(is_old);
-    let format = if is_old { 5 } else { dsi_engine::image::FORMAT };
+async fn replace_module(cluster: &Cluster, node: &Node, format: u32) {
+    node.kernel.replace(format);
     let has_it = |it: &v1::Node| it.connected && it.image_format == format && it.key_epoch > 0;
     let name = &node.description.name;
     cluster
@@ -250,10 +253,38 @@ async fn replace_module(cluster: &Cluster, node: &Node, is_old: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn module_older_than_the_previous_release_is_refused_and_keeps_its_policy() {
+    let (cluster, mut node) = started().await;
+    cluster.apply(former(&cluster, 1)).await.unwrap();
+    node.stop().await;
+    node.kernel.set_image_format(PREVIOUS_FORMAT - 1);
+    node.start().await;
+    let names_the_fix = |shown: &v1::Node| shown.last_error.contains("to release 1.1.0 first");
+    cluster
+        .until_node("munster", "the module is refused", names_the_fix)
+        .await;
+    let request = v1::ApplyPolicyRequest {
+        policy: Some(former(&cluster, 2)),
+        force: true,
+        ..v1::ApplyPolicyRequest::default()
+    };
+    cluster.request(request).await.unwrap();
+    let state = node.kernel.state();
+    assert!(state.enforcing);
+    assert_eq!(state.policy_version, 1);
+
+    node.kernel.set_image_format(PREVIOUS_FORMAT);
+    let is_well = |shown: &v1::Node| shown.policy_version == 2 && shown.last_error.is_empty();
+    cluster
+        .until_node("munster", "the module is accepted", is_well)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn policy_is_refused_until_every_node_can_enforce_it() {
     let (cluster, munster) = started().await;
     let colby = cluster.node("colby", "192.0.2.2").await;
-    replace_module(&cluster, &colby, true).await;
+    replace_module(&cluster, &colby, PREVIOUS_FORMAT).await;
     let refused = cluster.apply(zones(&cluster, 1)).await;
     assert_refused(
         refused,
@@ -266,7 +297,7 @@ async fn policy_is_refused_until_every_node_can_enforce_it() {
         2
     );
 
-    replace_module(&cluster, &colby, false).await;
+    replace_module(&cluster, &colby, FORMAT).await;
     assert_eq!(
         cluster.apply(zones(&cluster, 2)).await.unwrap().enforcing,
         2
@@ -276,7 +307,7 @@ async fn policy_is_refused_until_every_node_can_enforce_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn offline_node_holds_up_the_first_new_policy_and_is_shown_when_it_returns_old() {
     let (mut cluster, mut node) = started().await;
-    replace_module(&cluster, &node, true).await;
+    replace_module(&cluster, &node, PREVIOUS_FORMAT).await;
     cluster.apply(former(&cluster, 1)).await.unwrap();
     node.stop().await;
     // A restarted server does not know which policy images the offline node's module supports.
@@ -293,10 +324,10 @@ async fn offline_node_holds_up_the_first_new_policy_and_is_shown_when_it_returns
     cluster.apply(zones(&cluster, 3)).await.unwrap();
 
     node.start().await;
-    let names_the_fix = |it: &v1::Node| it.last_error.contains("only up to version 5; upgrade");
+    let names_the_fix = |it: &v1::Node| it.last_error.contains("only up to version 11; upgrade");
     let shown = cluster.until_node("munster", "it is shown", names_the_fix);
     assert_eq!(shown.await.policy_version, 1);
-    node.kernel.replace(false);
+    node.kernel.replace(FORMAT);
     let is_well = |it: &v1::Node| it.policy_version == 3 && it.last_error.is_empty();
     cluster
         .until_node("munster", "it catches up", is_well)

@@ -10,7 +10,8 @@ use super::*;
 /// A fake module that stores the node map, and records the manager's requests.
 #[derive(Default)]
 struct Module {
-    is_old: bool,
+    /// Whether it lacks `blocked-set`, as the module of release 1.1.0 does.
+    lacks_blocking: bool,
     instance: u64,
     phase: Option<Phase>,
     addresses: BTreeMap<u32, Vec<IpAddr>>,
@@ -82,8 +83,32 @@ impl Kernel for Module {
             counters: vec![],
             signers_version: 0,
             instance: self.instance,
-            phase: self.phase,
+            phase: self.phase.or(Some(Phase::Execution)),
         })
+    }
+
+    fn image_format(&mut self) -> Result<u32, NetlinkError> {
+        Ok(dsi_engine::image::FORMAT)
+    }
+
+    fn guard_metadata(&mut self) -> Result<(), NetlinkError> {
+        unreachable!()
+    }
+
+    fn set_private_networks(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
+        unreachable!()
+    }
+
+    fn peer_scid(&mut self, _: std::os::fd::BorrowedFd<'_>) -> Result<u32, NetlinkError> {
+        unreachable!()
+    }
+
+    fn set_blocked(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
+        if self.lacks_blocking {
+            refused(95)
+        } else {
+            Ok(())
+        }
     }
 
     fn claim_management(&mut self) -> Result<bool, NetlinkError> {
@@ -146,9 +171,6 @@ impl Kernel for Module {
         networks: &[IpNet],
         unlisted: &[IpAddr],
     ) -> Result<(), NetlinkError> {
-        if self.is_old {
-            return refused(95);
-        }
         if !self.addresses.contains_key(&snid) || networks.iter().any(|it| it.addr().is_multicast())
         {
             return refused(22);
@@ -161,20 +183,17 @@ impl Kernel for Module {
     }
 
     fn set_transport(&mut self, option: u8, probing: bool) -> Result<(), NetlinkError> {
-        if self.is_old {
-            return refused(95);
-        }
         self.done(format!("transport {option} {probing}"))
     }
 
     fn set_fetching(&mut self, fetching: bool) -> Result<(), NetlinkError> {
-        self.fetching = fetching && !self.is_old;
-        if self.is_old { refused(22) } else { Ok(()) }
+        self.fetching = fetching;
+        Ok(())
     }
 
     fn begin_batch(&mut self) -> Result<(), NetlinkError> {
-        self.batch = (!self.is_old).then_some(false);
-        if self.is_old { refused(95) } else { Ok(()) }
+        self.batch = Some(false);
+        Ok(())
     }
 
     fn end_batch(&mut self) -> Result<(), NetlinkError> {
@@ -236,14 +255,9 @@ fn peers(nodes: &[impl AsRef<str>]) -> Arc<Peers> {
     })
 }
 
-fn loaded(peers: &Arc<Peers>, is_old: bool) -> (LoadedMap, Module) {
-    let (mut map, mut module) = (
-        LoadedMap::default(),
-        Module {
-            is_old,
-            ..Module::default()
-        },
-    );
+fn loaded(peers: &Arc<Peers>) -> (LoadedMap, Module) {
+    let mut map = LoadedMap::default();
+    let mut module = Module::default();
     map.load(&mut module, 1, peers).unwrap();
     (map, module)
 }
@@ -267,15 +281,13 @@ fn one_change_among_thousands_of_nodes_is_one_request() {
 }
 
 #[test]
-fn removing_200_nodes_takes_one_sweep_unless_the_module_is_old() {
+fn removing_200_nodes_takes_one_sweep() {
     let nodes: Vec<_> = (1..=201).map(|n| format!("10.0.0.{n}")).collect();
-    for (is_old, sweeps) in [(false, 1), (true, 200)] {
-        let (mut map, mut module) = loaded(&peers(&nodes), is_old);
-        let rest = peers(&nodes[..1]);
-        map.load(&mut module, 1, &rest).unwrap();
-        module.has(&rest);
-        assert_eq!((module.sweeps, module.batch), (sweeps, None));
-    }
+    let (mut map, mut module) = loaded(&peers(&nodes));
+    let rest = peers(&nodes[..1]);
+    map.load(&mut module, 1, &rest).unwrap();
+    module.has(&rest);
+    assert_eq!((module.sweeps, module.batch), (1, None));
 }
 
 #[test]
@@ -286,7 +298,7 @@ fn only_the_nodes_that_the_next_revision_names_are_loaded() {
         (map.revision, map.changed) = (number, Some([3].into()));
         peers
     };
-    let (mut map, mut module) = loaded(&revision(1, &["10.0.0.1", "10.0.0.2"]), false);
+    let (mut map, mut module) = loaded(&revision(1, &["10.0.0.1", "10.0.0.2"]));
     // Node 2's address changes too, but the revision names only node 3, so node 2 must not be loaded.
     let nodes = ["10.0.0.1", "10.0.0.9", "10.0.0.3"];
     module.requests.clear();
@@ -303,11 +315,9 @@ fn keys_that_only_the_module_has_are_fetched_again() {
     let mut some = Peers::clone(&all);
     some.map.on_demand = true;
     some.keys[0].send.remove(&3);
-    let (_, mut module) = loaded(&all, false);
+    let (_, mut module) = loaded(&all);
     let mut restarted = LoadedMap::default();
-    restarted
-        .load(&mut module, 1, &some.clone().into())
-        .unwrap();
+    restarted.load(&mut module, 1, &some.into()).unwrap();
     assert_eq!(
         (module.fetching, restarted.forgotten_contacts()),
         (true, vec![3])
@@ -317,8 +327,6 @@ fn keys_that_only_the_module_has_are_fetched_again() {
         (module.fetching, restarted.forgotten_contacts()),
         (false, vec![])
     );
-    let (map, _) = loaded(&some.into(), true);
-    assert!(map.problems().contains("upgrade dsm.ko"));
 }
 
 #[test]
@@ -330,7 +338,7 @@ fn prefixes_move_without_a_gap() {
         ["10.0.0.1", "10.0.0.2 10.0.0.9 10.9.0.0/24"],
         ["10.0.0.1 10.0.0.9/32 10.9.0.0/24", "10.0.0.2"],
     ];
-    let (mut map, mut module) = loaded(&peers(&steps[0]), false);
+    let (mut map, mut module) = loaded(&peers(&steps[0]));
     module.watched = ["10.0.0.1/32", "10.0.0.2/32", "10.0.0.9/32", "10.9.0.0/24"]
         .map(|it| it.parse().unwrap())
         .into();
@@ -348,7 +356,7 @@ fn bad_entries_cost_only_themselves() {
         "10.0.0.3 224.1.0.0/16 10.3.0.0/16",
     ]);
     Arc::get_mut(&mut bad).unwrap().map.phase = Phase::Installation;
-    let (mut map, mut module) = loaded(&bad, false);
+    let (mut map, mut module) = loaded(&bad);
     let good = peers(&["10.0.0.1", "10.0.0.2", "10.0.0.3 10.3.0.0/16"]);
     module.has(&good);
     assert_eq!(module.phase, Some(Phase::Installation));
@@ -363,25 +371,29 @@ fn bad_entries_cost_only_themselves() {
 fn addresses_beyond_the_entry_become_networks() {
     let twelve: String = (1..=12).map(|n| format!("10.2.0.{n} ")).collect();
     let wanted = peers(&["10.0.0.1 ?10.7.0.1", &format!("{twelve} ?10.7.0.1")]);
-    let (map, module) = loaded(&wanted, false);
+    let (map, module) = loaded(&wanted);
     assert_eq!((module.addresses[&2].len(), module.networks.len()), (8, 4));
     assert_eq!(module.unlisted, [([10, 7, 0, 1].into(), 1)].into());
     assert_eq!(map.problems(), "");
 }
 
 #[test]
-fn old_module_is_an_error_only_if_something_is_left_out() {
+fn module_that_cannot_block_is_an_error_only_if_a_node_is_blocked() {
     let plain = peers(&["10.0.0.1", "10.0.0.2"]);
-    let (mut map, mut module) = loaded(&plain, true);
-    assert_eq!(map.problems(), "");
-    map.load(
-        &mut module,
-        1,
-        &peers(&["10.0.0.1", "10.0.0.2 10.2.0.0/24"]),
-    )
-    .unwrap();
-    assert!(map.problems().contains("upgrade dsm.ko"));
-    module.has(&plain);
+    let mut blocking = peers(&["10.0.0.1", "10.0.0.2"]);
+    Arc::get_mut(&mut blocking).unwrap().map.blocked = vec!["10.0.0.3/32".parse().unwrap()];
+    for lacks_blocking in [false, true] {
+        let mut map = LoadedMap::default();
+        let mut module = Module {
+            lacks_blocking,
+            ..Module::default()
+        };
+        map.load(&mut module, 1, &plain).unwrap();
+        assert_eq!(map.problems(), "");
+        map.load(&mut module, 1, &blocking).unwrap();
+        assert_eq!(map.problems().contains("upgrade dsm.ko"), lacks_blocking);
+        module.has(&plain);
+    }
 }
 
 #[test]
@@ -392,7 +404,7 @@ fn reloaded_module_probes_before_it_gets_keys() {
         label_option: 200,
         ..v1::NetworkSettings::default()
     });
-    let (mut map, _) = loaded(&wanted, false);
+    let (mut map, _) = loaded(&wanted);
     let mut module = Module {
         instance: 1,
         ..Module::default()

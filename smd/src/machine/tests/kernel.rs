@@ -47,8 +47,7 @@ fn absent_module_is_retried_and_then_set_up() {
 #[test]
 fn reloaded_module_is_restored() {
     let mut world = World::started();
-    world.feed(Event::Received(map(9, &[1, 2])));
-    world.feed(Event::Received(keys(1)));
+    world.feed(Event::Received(keyed_map(9, &[1, 2], 1)));
     world.feed(policy(world.bundle(3)));
     world.settle();
     world.kernel = Some(fresh_module());
@@ -62,8 +61,7 @@ fn reloaded_module_is_restored() {
 #[test]
 fn module_reloaded_after_a_refusal_is_restored() {
     let mut world = World::started();
-    world.feed(Event::Received(map(9, &[1, 2])));
-    world.feed(Event::Received(keys(1)));
+    world.feed(Event::Received(keyed_map(9, &[1, 2], 1)));
     world.feed(policy(world.bundle(3)));
     world.settle();
     world.kernel_refuses = Some("no");
@@ -120,9 +118,8 @@ fn reloaded_module_with_its_own_policy_is_restored() {
 #[test]
 fn report_names_the_keys_that_the_kernel_has() {
     let mut world = World::started();
-    world.feed(Event::Received(map(9, &[1, 2])));
-    world.feed(Event::Received(keys(1)));
-    world.feed(Event::Received(keys(2)));
+    world.feed(Event::Received(keyed_map(9, &[1, 2], 1)));
+    world.feed(Event::Received(keyed_map(9, &[1, 2], 2)));
     world.settle();
     let report = world.last_report().unwrap();
     assert_eq!((report.newest_key_epoch, report.oldest_key_epoch), (2, 2));

@@ -10,8 +10,7 @@ fn peers_go_to_the_kernel_before_a_policy() {
     world.feed(Event::Tick);
     assert!(matches!(world.operation, Some(Operation::Poll)));
     world.feed(policy(world.bundle(3)));
-    world.feed(Event::Received(map(9, &[1, 2])));
-    world.feed(Event::Received(keys(1)));
+    world.feed(Event::Received(keyed_map(9, &[1, 2], 1)));
     let operation = world.operation.take().unwrap();
     let outcome = world.operate(operation);
     world.feed(Event::Kernel(outcome));
@@ -45,11 +44,9 @@ fn invalid_peers_are_reported_and_the_known_ones_stay() {
     let mut world = World::started();
     world.feed(Event::Received(map(1, &[1, 2])));
     world.settle();
-    let mut other = map(2, &[1, 2]);
-    if let Some(to_manager::Body::Nodes(map)) = &mut other.body {
-        map.self_snid = 2;
-    }
-    world.feed(Event::Received(other));
+    let mut other = node_map(2, &[1, 2]);
+    other.self_snid = 2;
+    world.feed(Event::Received(peers_message(other)));
     world.settle();
     let report = world.last_report().unwrap();
     assert!(report.error.contains("map of node 2"), "{}", report.error);
@@ -57,19 +54,11 @@ fn invalid_peers_are_reported_and_the_known_ones_stay() {
 }
 
 fn peers(base: &str, tag: &str, version: u64, nodes: &[u32]) -> Event {
-    let Some(to_manager::Body::Nodes(map)) = map(version, nodes).body else {
-        unreachable!("it is a node map")
-    };
-    let peers = v1::Peers {
+    Event::Received(peers_message(v1::Peers {
         tag: tag.into(),
         base: base.into(),
-        nodes: map.encode_to_vec().into(),
-        self_snid: 1,
-        ..v1::Peers::default()
-    };
-    Event::Received(ToManager {
-        body: Some(to_manager::Body::Peers(peers)),
-    })
+        ..node_map(version, nodes)
+    }))
 }
 
 #[test]
@@ -94,14 +83,6 @@ fn hello_reports_the_map_tag_and_updates_apply_only_to_that_base() {
     world.feed(peers("second", "third", 3, &[4]));
     world.settle();
     assert_eq!((world.disk_peers, world.disconnects), (3, 1));
-    // A server of an earlier release sends its map without a tag, so the next Hello has an empty tag.
-    world.feed(Event::Received(map(4, &[1, 2])));
-    world.feed(Event::Disconnected("it stops".into()));
-    world.tick();
-    assert_eq!(
-        world.connects.last().unwrap().peers.as_deref(),
-        Some(&[][..])
-    );
 }
 
 #[test]

@@ -9,8 +9,8 @@ use smd::inspection::{Inspect, Packets};
 
 #[derive(Default)]
 pub struct Contents {
-    /// Whether the module refuses the commands that earlier modules lack.
-    pub is_old: bool,
+    /// Whether the module refuses all commands but the list of tasks.
+    pub refuses: bool,
     pub tasks: Vec<TaskEntry>,
     pub sockets: Vec<SocketEntry>,
     pub levels: Option<(Level, Vec<(u32, Level)>)>,
@@ -30,11 +30,11 @@ impl FakeInspection {
         self.0.lock().unwrap()
     }
 
-    fn supported(&self) -> Result<MutexGuard<'_, Contents>, NetlinkError> {
-        let contents = Some(self.lock()).filter(|contents| !contents.is_old);
+    fn accepting(&self) -> Result<MutexGuard<'_, Contents>, NetlinkError> {
+        let contents = Some(self.lock()).filter(|contents| !contents.refuses);
         contents.ok_or(NetlinkError::Refused {
             operation: "inspection",
-            errno: rustix::io::Errno::OPNOTSUPP.raw_os_error(),
+            errno: rustix::io::Errno::NOMEM.raw_os_error(),
             message: None,
         })
     }
@@ -46,16 +46,16 @@ impl Inspect for FakeInspection {
     }
 
     fn sockets(&mut self) -> Result<Vec<SocketEntry>, NetlinkError> {
-        Ok(self.supported()?.sockets.clone())
+        Ok(self.accepting()?.sockets.clone())
     }
 
     fn set_levels(&mut self, level: Level, zones: &[(u32, Level)]) -> Result<(), NetlinkError> {
-        self.supported()?.levels = Some((level, zones.to_vec()));
+        self.accepting()?.levels = Some((level, zones.to_vec()));
         Ok(())
     }
 
     fn capture(&mut self, scid: u32, snap_length: u32) -> Result<Box<dyn Packets>, NetlinkError> {
-        let previous = self.supported()?.capture.replace((scid, snap_length));
+        let previous = self.accepting()?.capture.replace((scid, snap_length));
         assert_eq!(previous, None, "a module has one capture");
         Ok(Box::new(Capture(self.clone())))
     }

@@ -120,8 +120,8 @@ pub struct FakeSystem {
 #[derive(Default)]
 struct Shared {
     system: FakeSystem,
-    /// The module reads only images up to version 5.
-    is_old: bool,
+    /// The newest image version that the module reads, if that is not the current one.
+    image_format: Option<u32>,
     processes: BTreeMap<u32, FakeProcess>,
     /// How often the manager has listed the processes.
     listings: u32,
@@ -167,9 +167,14 @@ impl FakeKernel {
         });
     }
 
-    /// Loads a module that reads only images up to version 5, or a current one, in place of the loaded one.
-    pub fn replace(&self, is_old: bool) {
-        self.shared.0.lock().is_old = is_old;
+    /// Makes the loaded module that of the release whose newest image version is `format`.
+    pub fn set_image_format(&self, format: u32) {
+        self.shared.0.lock().image_format = Some(format);
+    }
+
+    /// Loads a module that reads images up to version `format`, in place of the loaded one.
+    pub fn replace(&self, format: u32) {
+        self.set_image_format(format);
         self.load();
     }
 
@@ -436,18 +441,35 @@ impl Kernel for Handle {
     }
 
     fn image_format(&mut self) -> Result<u32, NetlinkError> {
-        Ok(if self.kernel.shared.0.lock().is_old {
-            5
-        } else {
-            FORMAT
-        })
+        Ok(self.kernel.shared.0.lock().image_format.unwrap_or(FORMAT))
     }
 
     fn peer_scid(&mut self, connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
-        match self.kernel.shared.0.lock().is_old {
-            true => Err(refused("task-get", 22, "unknown attribute")),
-            false => Ok(super::workload::zone_of(connection)),
-        }
+        Ok(super::workload::zone_of(connection))
+    }
+
+    fn guard_metadata(&mut self) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
+    fn set_private_networks(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
+    fn set_blocked(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
+    fn set_fetching(&mut self, _: bool) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
+    fn begin_batch(&mut self) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
+    fn end_batch(&mut self) -> Result<(), NetlinkError> {
+        Ok(())
     }
 
     fn claim_management(&mut self) -> Result<bool, NetlinkError> {
