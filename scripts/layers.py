@@ -28,7 +28,7 @@ MODULES = {
         "driver",
         "machine",
         "REST",
-        "config distribution file_label metrics peers service_link store supervisor systemctl time units",
+        "distribution file_label metrics peers service_link store supervisor systemctl time units",
     ],
     "ssd/src": [
         "app",
@@ -57,6 +57,7 @@ MODULES = {
 CRATES = [
     "dsictl",
     "smd ssd",
+    "lib/node",
     "lib/advisor lib/bundle lib/daemon lib/enrolment lib/manual lib/signin",
     "lib/transport",
     "lib/api lib/storage",
@@ -71,12 +72,6 @@ DAEMON_PATHS = {
     "ssd::state::journal": "`Act` cannot leave ssd, because its released methods return the server's `Command`",
     "ssd::config": "`doctor` reads the server's configuration as the server does",
     "ssd::vitals": "`doctor` judges this server's disk and certificate as the leader does",
-    "smd::config": "`doctor` reads the manager's configuration as the manager does",
-    "smd::preflight": "`doctor` asks SELinux what `smd preflight` asks",
-    "smd::store::directory": "`doctor` reads the manager's directory",
-    "smd::inspection": "`ps` and `sockets` list this machine without a server",
-    "smd::containers": "`policy infer` describes this machine's containers",
-    "smd::is_tunnelled": "`bench` looks this machine's route up as the manager does",
 }
 
 COMMENT_OR_LITERAL = re.compile(

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use dsi_api::spiffe::X509svidRequest;
+use dsi_node::config::Config;
 use dsi_testing::{Cluster, until};
 use prost::Message as _;
 use serde_json::{Value, json};
-use smd::config::Config;
 use smd::driver::Manager;
 use smd::time::Timing;
 use tokio::io::AsyncWriteExt as _;

@@ -5,16 +5,13 @@
 
 mod backlog;
 mod collector;
-pub(crate) mod context;
 mod event;
 mod limits;
 mod listener;
-pub(crate) mod open_ports;
 mod owners;
 mod ports;
 mod queue;
 mod recorder;
-mod users;
 
 pub(crate) use self::collector::Collector;
 pub use self::event::message;

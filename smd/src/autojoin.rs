@@ -9,19 +9,20 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use dsi_netlink::Netlink;
+use dsi_node::config::{Config, MARKER, RUNTIME};
+use dsi_node::files::NodeDescription;
+use dsi_node::preflight::Severity;
 use dsi_storage::files;
 use dsi_transport::address::ServerAddress;
 use tokio::time::{sleep, timeout};
 
 use crate::boot::log_to_console;
-use crate::config::{Config, MARKER, RUNTIME};
 use crate::identity::join::{JoinOptions, PoolOptions, enrol};
 use crate::identity::membership::{self, MembershipError};
 use crate::identity::token_file;
-use crate::mesh;
-use crate::preflight::{self, Severity};
-use crate::store::directory::{DEPARTED, Directory, NodeDescription};
+use crate::store::directory::{DEPARTED, Directory};
 use crate::systemctl::systemctl;
+use crate::{mesh, preflight};
 
 /// Where an image or cloud-init puts the token.
 pub const TOKEN_FILE: &str = "/etc/dsi/join.token";

@@ -7,12 +7,13 @@ use std::path::Path;
 
 use dsi_bundle::boot::{BootPolicy, BootPolicyError};
 use dsi_netlink::{Mode, Netlink, NetlinkError};
+use dsi_node::files::PersistError;
 use rustix::io::Errno;
 use uuid::Uuid;
 
 pub(crate) use self::follower::Follower;
 pub use self::follower::TrustedBoot;
-use crate::store::directory::{Directory, PersistError};
+use crate::store::directory::Directory;
 
 /// The boot policy's directory, on the node and in its initramfs.
 pub const DIRECTORY: &str = "/etc/dsi/boot";

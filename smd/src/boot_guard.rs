@@ -13,17 +13,19 @@ use std::process::{Command, Stdio};
 
 use dsi_engine::Image;
 use dsi_netlink::{Mode, Netlink};
+use dsi_node::config::MARKER;
+use dsi_node::files::PersistError;
+use dsi_node::processes::unit_of;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::config::MARKER;
 use crate::distribution::Family;
 use crate::file_label::label_of;
 use crate::perimeter::fallback;
-use crate::store::directory::{Directory, PersistError};
+use crate::store::directory::Directory;
 use crate::store::selectors::Selector;
 use crate::systemctl;
 use crate::units::files::UnitFiles;
-use crate::units::{is_within, stem, template_of, unit_of};
+use crate::units::{is_within, stem, template_of};
 
 const OWN_UNITS: [&str; 6] = [
     "smd.service",

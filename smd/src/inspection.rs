@@ -4,8 +4,6 @@
 
 mod capture;
 mod levels;
-mod lists;
-mod module;
 mod requests;
 
 use std::sync::Arc;
@@ -13,11 +11,8 @@ use std::sync::Arc;
 use dsi_netlink::NetlinkError;
 use tokio::sync::Semaphore;
 
-pub use self::lists::{processes, processes_and_containers, sockets};
-pub use self::module::{Inspect, Packets};
-pub(crate) use self::requests::Requests;
-
 use self::levels::Levels;
+pub(crate) use self::requests::Requests;
 use crate::kernel::KernelAccess;
 
 /// An inspection reply is sent once it has this many bytes. Even with the entry that crosses this size, it stays well

@@ -14,14 +14,15 @@ use std::{fmt, io};
 use dsi_bundle::release::{ReleaseFileError, SignedRelease};
 use dsi_bundle::signers::Signers;
 use dsi_netlink::NetlinkError;
+use dsi_node::config::RUNTIME;
+use dsi_node::files::PersistError;
 use serde::Serialize;
 
 pub use self::manager::ManagerLock;
 use self::module::Module;
 pub use self::reset::reset;
-use crate::config::RUNTIME;
 use crate::distribution::Family;
-use crate::store::directory::{Directory, PersistError};
+use crate::store::directory::Directory;
 use crate::{boot, mesh, perimeter};
 
 /// Exists on a machine that is a server.

@@ -16,7 +16,6 @@ pub mod autojoin;
 pub mod boot;
 pub mod boot_guard;
 pub mod cluster;
-pub mod config;
 pub mod containers;
 mod distribution;
 pub mod driver;
@@ -44,8 +43,6 @@ mod systemctl;
 pub mod time;
 mod units;
 pub mod workload;
-
-pub use self::mesh::is_tunnelled;
 
 // Using `dsi-testing` would link the server into the unit tests.
 #[cfg(test)]

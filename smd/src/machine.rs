@@ -31,6 +31,7 @@ use dsi_api::v1;
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_bundle::signers::Signers;
 use dsi_netlink::{Mode, Status};
+use dsi_node::files::Identity;
 
 pub use self::events::{Action, Event};
 use self::lease::Lease;
@@ -38,7 +39,6 @@ use crate::audit::{Ends, Queue};
 use crate::peers::{Editor, Peers, StoredPeers, Taken};
 use crate::scan::ScanTarget;
 use crate::store::Stored;
-use crate::store::directory::Identity;
 use crate::store::pending::{PendingWrites, StateFile};
 use crate::store::rollback::PendingRollback;
 use crate::time::{Now, Timing};

@@ -12,20 +12,18 @@ use dsi_bundle::boot::BootPolicy;
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
 use dsi_enrolment::attestation;
+use dsi_node::config::{Config, DEFAULT_DIRECTORY, MARKER};
 use dsi_storage::{files, secrets};
 use dsi_transport::resolve;
-use smd::autojoin;
 use smd::boot::{self, TrustedBoot};
-use smd::boot_guard;
-use smd::config::{Config, DEFAULT_DIRECTORY, MARKER};
 use smd::driver::Manager;
 use smd::identity::join::{JoinOptions, PoolOptions, join_with};
 use smd::identity::{secondary, token_file, tpm};
 use smd::kernel::RunningKernel;
 use smd::leave::{ManagerLock, leave, reset};
-use smd::preflight;
 use smd::store::directory::Directory;
 use smd::time::Timing;
+use smd::{autojoin, boot_guard, preflight};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The DSI security manager. It runs on every node and connects the kernel module to the servers.
@@ -471,10 +469,14 @@ mod tests {
     #[test]
     fn reference_page_is_current() {
         let settings = [
-            dsi_reference::settings(include_str!("config.rs"), "", "File"),
-            dsi_reference::settings(include_str!("config.rs"), "relay.", "Upstream"),
+            dsi_reference::settings(include_str!("../../lib/node/src/config.rs"), "", "File"),
             dsi_reference::settings(
-                include_str!("config/identity.rs"),
+                include_str!("../../lib/node/src/config.rs"),
+                "relay.",
+                "Upstream",
+            ),
+            dsi_reference::settings(
+                include_str!("../../lib/node/src/config/identity.rs"),
                 "identity.",
                 "IdentitySettings",
             ),

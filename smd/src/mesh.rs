@@ -12,7 +12,6 @@ mod labelling;
 mod marks;
 mod measurement;
 mod message;
-mod netlink;
 mod path;
 mod paths;
 mod removal;
@@ -27,5 +26,4 @@ pub(crate) mod vrf;
 mod wireguard;
 
 pub(crate) use self::removal::remove_tunnel;
-pub use self::routing::is_tunnelled;
 pub(crate) use self::service::Mesh;

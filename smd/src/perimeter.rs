@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dsi_engine::{Moment, Phase, SnId};
+use dsi_node::config::Config;
 use dsi_transport::address::ServerAddress;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 pub(crate) use self::removal::remove;
 use self::ruleset::{Ruleset, TABLE};
-use crate::config::Config;
 use crate::nft::Table;
 use crate::pods::Pods;
 use crate::service_link::ServiceLink;

@@ -5,22 +5,19 @@
 mod boot;
 mod cgroup;
 mod config;
-mod host;
 mod module;
 mod options;
-mod report;
-mod selinux;
 mod slots;
 mod tunnel;
 
 use std::path::Path;
 
+use dsi_node::preflight::{Host, Report, check_selinux};
+
 pub(crate) use self::boot::held_kernels;
 pub use self::cgroup::{MissingFeature, check_policy};
 use self::config::KernelConfig;
-use self::host::Host;
 use self::module::Module;
-pub use self::report::{Finding, Report, Severity};
 
 /// The first mainline kernel whose LSM hooks are static calls.
 const OLDEST_KERNEL: (u32, u32) = (6, 12);
@@ -35,13 +32,6 @@ pub fn check(root: &Path) -> Report {
     }
     cgroup::check(&host, &mut report);
     boot::check(&host, &mut report);
-    report
-}
-
-/// Checks only whether SELinux lets DSI work on the machine whose root directory is `root`.
-pub fn check_selinux(root: &Path) -> Report {
-    let mut report = Report::default();
-    selinux::check(&Host::new(root), &mut report);
     report
 }
 

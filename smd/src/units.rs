@@ -1,19 +1,10 @@
-//! systemd's units: how they map to cgroups, and their files.
+//! systemd's units: their names and their files.
 
 pub mod files;
 
 /// Services whose restart ends login sessions, without their instance and suffix. Debian's `ssh.service` keeps them.
 const SESSION_HOLDERS: &str = "autovt cockpit dbus dbus-broker debug-shell display-manager dropbear emergency gdm gdm3 lightdm \
     rescue sddm systemd-logind user xrdp xrdp-sesman";
-
-/// The unit that a cgroup belongs to: its first component that is not a slice. Empty if there is none.
-pub fn unit_of(cgroup: &str) -> &str {
-    let mut components = cgroup.split('/');
-    let unit = components.find(|it| !it.is_empty() && !it.ends_with(".slice"));
-    // systemd prefixes names that could clash with the kernel's files.
-    let unit = unit.map(|unit| unit.strip_prefix('_').unwrap_or(unit));
-    unit.filter(|unit| unit.contains('.')).unwrap_or("")
-}
 
 /// Whether a slice is the same as another one or lies within it: `a-b.slice` lies within `a.slice`.
 pub fn is_within(slice: &str, outer: &str) -> bool {
@@ -56,19 +47,6 @@ mod tests {
         }
         for unit in ["ssh.service", "user-api.service", "nginx.service"] {
             assert!(!holds_sessions(unit), "{unit}");
-        }
-    }
-
-    #[test]
-    fn unit_is_the_first_component_below_the_slices() {
-        for (cgroup, unit) in [
-            ("/system.slice/system-a.slice/a@1.service/x", "a@1.service"),
-            ("/system.slice/_cpu.service", "cpu.service"),
-            ("/system.slice", ""),
-            ("/docker/0123", ""),
-            ("/", ""),
-        ] {
-            assert_eq!(unit_of(cgroup), unit);
         }
     }
 }

@@ -114,7 +114,8 @@ fn compare(arguments: &Run, output: &Output) -> Result<(), Failure> {
     };
     let describe = || -> Result<_, Failure> {
         let other = measure::describe(server).map_err(failed("the first contact"))?;
-        let tunnel = smd::is_tunnelled(server.ip()).map_err(failed("finding the route"))?;
+        let tunnel =
+            dsi_node::routes::is_tunnelled(server.ip()).map_err(failed("finding the route"))?;
         Ok(([Description::of_this_machine()?, other], tunnel))
     };
     let (ends, tunnel) = describe()?;

@@ -24,7 +24,7 @@ pub struct Doctor {
     #[arg(long)]
     local: bool,
     /// The directory of this machine's manager
-    #[arg(long, value_name = "DIR", default_value = smd::config::DEFAULT_DIRECTORY)]
+    #[arg(long, value_name = "DIR", default_value = dsi_node::config::DEFAULT_DIRECTORY)]
     node_dir: PathBuf,
     /// The directory of this machine's server
     #[arg(long, value_name = "DIR", default_value = ssd::config::DEFAULT_DIRECTORY)]

@@ -77,7 +77,7 @@ pub fn ps(arguments: &Ps, profile: &Path, output: &Output) -> Result<(), Failure
     let (names, processes) = match &arguments.node {
         None => (
             local_names(policy)?,
-            smd::inspection::processes_and_containers(&mut Netlink::open()?)?,
+            dsi_node::inspection::processes_and_containers(&mut Netlink::open()?)?,
         ),
         Some(node) => {
             let session = Session::open(profile)?;

@@ -149,7 +149,7 @@ pub fn run(arguments: &Sockets, profile: &Path, output: &Output) -> Result<(), F
         None => (
             local_names(policy)?,
             None,
-            smd::inspection::sockets(&mut Netlink::open()?)?,
+            dsi_node::inspection::sockets(&mut Netlink::open()?)?,
         ),
         Some(node) => {
             let session = Session::open(profile)?;

@@ -18,15 +18,13 @@ use std::{
 
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_netlink::{CapturedPacket, Level, NetlinkError, SocketEntry, TaskEntry};
+use dsi_node::inspection::Inspect;
 use dsi_testing::block_until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use smd::{
-    identity::join::{JoinOptions, join},
-    inspection::Inspect,
-    kernel::{Events, Kernel, KernelAccess},
-    store::directory::Directory,
-};
+use smd::identity::join::{JoinOptions, join};
+use smd::kernel::{Events, Kernel, KernelAccess};
+use smd::store::directory::Directory;
 use tokio_util::sync::CancellationToken;
 
 use self::module::FakeInspection;
@@ -68,15 +66,15 @@ fn node(world: &World, name: &str, snid: u8) -> FakeInspection {
     let made = world.dsictl(&["node", "join-token", name, "--snid", &snid.to_string()]);
     let token = JoinToken::read(&made.ends(0).stdout, Joining::Node).unwrap();
     let module = FakeInspection::default();
-    let config = smd::config::Config {
+    let config = dsi_node::config::Config {
         directory: world.cluster.first.directory.with_file_name(name),
         metrics: None,
         servers: None,
         revocation_port: 0,
         relay_listen: None,
         relay: None,
-        addresses: smd::config::AddressSettings::default(),
-        identity: smd::config::IdentitySettings::default(),
+        addresses: dsi_node::config::AddressSettings::default(),
+        identity: dsi_node::config::IdentitySettings::default(),
     };
     let manager = world.runtime.block_on(async {
         let options = JoinOptions::at(&[IpAddr::from([192, 0, 2, snid])]);

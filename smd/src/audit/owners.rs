@@ -8,14 +8,10 @@ use std::time::{Duration, Instant};
 use dsi_api::v1::{PortOwner, ProcessContext};
 use dsi_engine::ScId;
 use dsi_netlink::{Class, Event, PortRecord, ProcessRecord, Reason};
+use dsi_node::processes::{self, NAME_WAIT, TCP, UDP, listeners};
 
-use super::context::{self, NAME_WAIT};
-use super::open_ports::listeners;
 use super::ports::{Port, Ports, Proc, is_alive};
 use crate::recent::Recent;
-
-pub(super) const TCP: u8 = 6;
-pub(super) const UDP: u8 = 17;
 
 const PROCESSES: usize = 4096;
 /// The most ports in one [`PortOwner`].
@@ -68,10 +64,11 @@ impl Owners {
             self.exited.remove(&it.pid);
             // A process gets another record for each exec or setuid, in arbitrary order, so one with several records is
             // read from `/proc`. That does not work for a zombie, which has no program.
-            let live = (!seen.insert(it.pid)).then(|| context::read(it.pid, zone_of(it.pid)?));
+            let live = (!seen.insert(it.pid)).then(|| processes::read(it.pid, zone_of(it.pid)?));
             let live = live.flatten().filter(|live| !live.program.is_empty());
             let texts = [&*it.comm, &it.program, &it.cgroup];
-            let context = live.unwrap_or_else(|| context::new((it.pid, it.uid, it.scid), texts));
+            let context =
+                live.unwrap_or_else(|| processes::recorded((it.pid, it.uid, it.scid), texts));
             self.processes.insert(it.pid, Arc::new(context));
         }
         let deadline = Instant::now() + NAME_WAIT;
@@ -82,7 +79,7 @@ impl Owners {
                 continue;
             };
             self.ports.assign(&ports, &process);
-            let process = context::with_user((*process).clone(), deadline);
+            let process = processes::with_user((*process).clone(), deadline);
             published.extend(ports.chunks(PORTS_PER_OWNER).map(|ports| {
                 let of = |protocol| ports.iter().filter(move |it| it.0 == protocol);
                 PortOwner {
@@ -110,7 +107,7 @@ impl Owners {
     }
 
     fn read(&mut self, pid: u32, zone_of: ZoneOf<'_>) -> Option<Arc<ProcessContext>> {
-        let process = Arc::new(context::read(pid, zone_of(pid)?)?);
+        let process = Arc::new(processes::read(pid, zone_of(pid)?)?);
         self.processes.insert(pid, process.clone());
         Some(process)
     }
@@ -149,7 +146,7 @@ impl Owners {
         let target = (is_received && [TCP, UDP].contains(&port.0) && port.1 != 0)
             .then(|| self.receiver((port, event.target), event.tscid, zone_of))
             .flatten();
-        let named = |it: Arc<ProcessContext>| context::with_user((*it).clone(), deadline);
+        let named = |it: Arc<ProcessContext>| processes::with_user((*it).clone(), deadline);
         Ends {
             source: source.map(named),
             target: target.map(named),

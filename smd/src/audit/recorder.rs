@@ -5,8 +5,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use dsi_api::v1::{Flow, FlowReport, FlowVerdict, RuleUse};
 use dsi_engine::ScId;
 use dsi_netlink::{FlowRecord, Netlink, NetlinkError, Notice, Reason, Records, Verdict};
+use dsi_node::processes::NAME_WAIT;
 
-use super::context::NAME_WAIT;
 use super::owners::{Ends, Owners};
 use crate::recent::Recent;
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use dsi_api::revocation::MAX_LENGTH;
 use dsi_api::v1::Revocations;
+use dsi_node::files::NodeDescription;
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -18,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::peers::Peers;
-use crate::store::directory::{Directory, NodeDescription};
+use crate::store::directory::Directory;
 use crate::time::Clock;
 
 /// The number of other managers that are asked for revocations in one round.

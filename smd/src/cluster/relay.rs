@@ -14,6 +14,7 @@ use dsi_api::v1::relay_server::{self, RelayServer};
 use dsi_api::v1::{FetchPolicyRequest, PolicyBundle};
 use dsi_bundle::policy::{MAX_MESSAGE, VerifiedPolicy};
 use dsi_daemon::label::MANAGEMENT;
+use dsi_node::config::Upstream;
 use dsi_transport::address::ServerAddress;
 use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
 use prost::Message as _;
@@ -24,7 +25,6 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
-pub use crate::config::Upstream;
 use crate::identity::renewal::RenewalError;
 use crate::identity::secondary;
 use crate::metrics::Metrics;
@@ -49,45 +49,42 @@ const PIECE: usize = 32 << 10;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-impl Upstream {
-    /// Fetches the policy of a version from the relay. The result is not verified yet.
-    pub(crate) async fn fetch(
-        self,
-        directory: Directory,
-        version: u64,
-    ) -> Result<PolicyBundle, String> {
-        let fetching = async {
-            let name =
-                dsi_pki::program_name(directory.identity()?.node.cluster, self.snid, MANAGEMENT);
-            let config = tls::client_config(&directory.credentials()?)?;
-            let channel =
-                tls::connect_as(self.address.to_string().parse()?, name.try_into()?, config)
-                    .await?;
-            let answer = RelayClient::new(channel)
-                .fetch_policy(FetchPolicyRequest { version })
-                .await;
-            let mut pieces = answer
-                .map_err(|status| status.message().to_owned())?
-                .into_inner();
-            let mut whole = PolicyBundle {
-                version,
-                ..PolicyBundle::default()
-            };
-            while let Some(piece) = pieces.message().await? {
-                whole.image.extend(piece.image);
-                whole.source.extend(piece.source);
-                whole.signature.extend(piece.signature);
-                if whole.encoded_len() > MAX_MESSAGE {
-                    return Err("the response exceeds the maximum policy size".into());
-                }
-            }
-            Ok::<_, Failure>(whole)
+/// Fetches the policy of a version from the relay. The result is not verified yet.
+pub(crate) async fn fetch(
+    relay: Upstream,
+    directory: Directory,
+    version: u64,
+) -> Result<PolicyBundle, String> {
+    let fetching = async {
+        let name =
+            dsi_pki::program_name(directory.identity()?.node.cluster, relay.snid, MANAGEMENT);
+        let config = tls::client_config(&directory.credentials()?)?;
+        let channel =
+            tls::connect_as(relay.address.to_string().parse()?, name.try_into()?, config).await?;
+        let answer = RelayClient::new(channel)
+            .fetch_policy(FetchPolicyRequest { version })
+            .await;
+        let mut pieces = answer
+            .map_err(|status| status.message().to_owned())?
+            .into_inner();
+        let mut whole = PolicyBundle {
+            version,
+            ..PolicyBundle::default()
         };
-        let fetched = timeout(TIMEOUT, fetching)
-            .await
-            .unwrap_or_else(|late| Err(late.into()));
-        fetched.map_err(|error| format!("relay {}: {:.200}", self.address, error.to_string()))
-    }
+        while let Some(piece) = pieces.message().await? {
+            whole.image.extend(piece.image);
+            whole.source.extend(piece.source);
+            whole.signature.extend(piece.signature);
+            if whole.encoded_len() > MAX_MESSAGE {
+                return Err("the response exceeds the maximum policy size".into());
+            }
+        }
+        Ok::<_, Failure>(whole)
+    };
+    let fetched = timeout(TIMEOUT, fetching)
+        .await
+        .unwrap_or_else(|late| Err(late.into()));
+    fetched.map_err(|error| format!("relay {}: {:.200}", relay.address, error.to_string()))
 }
 
 /// The policy that the relay serves, and the nodes that may fetch it.

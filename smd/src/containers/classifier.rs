@@ -8,12 +8,10 @@ use std::{io, thread};
 use dsi_engine::ScId;
 use dsi_engine::instance::Instance;
 use dsi_netlink::{ContainerQuestion, ContainerQuestions, Netlink, NetlinkError};
+use dsi_node::containers::proxy::{self, Proxy};
+use dsi_node::containers::{Description, Identifier, Runtime};
 use rustix::io::Errno;
 
-use super::description::{Description, Runtime};
-use super::error::Cause;
-use super::identify::Identifier;
-use super::proxy::{self, Proxy};
 use super::unselected::{Unselected, is_selected_by_cgroup};
 use crate::metrics::containers::{ContainerMetrics, ResultLabel};
 use crate::pods::Pods;
@@ -183,11 +181,11 @@ impl Classifier {
                 Some(zone) => (Some(zone.0), "unselected"),
                 None => (Some(ScId::DEFAULT.0), "default"),
             },
-            Err(error) if error.cause == Cause::Busy => return,
+            Err(error) if error.is_busy() => return,
             Err(_) => (None, "refused"),
         };
         if let (Ok(_), Ok(Some(found))) = (&placed, &found)
-            && !self.is_known_to_peers(*pid, &found.description)
+            && !self.is_known_to_peers(*pid, found.description())
             && policy.meta().enforcing()
         {
             return;
@@ -209,13 +207,13 @@ impl Classifier {
             // The module prefers such a workload to the built-in zone.
             if !is_selected_by_cgroup(&image, &who) {
                 entered = built_in;
-                let found = found.as_ref().map(|it| &*it.description);
+                let found = found.as_ref().map(|it| &**it.description());
                 self.unselected
                     .record(policy.version(), cgroup, found, built_in.is_some());
             }
         }
         if let (Some(zone), Ok(Some(found))) = (entered, &found)
-            && found.description.runtime == Runtime::Docker
+            && found.description().runtime == Runtime::Docker
         {
             // Before the container can serve anyone. The process scan reports a proxy that stays behind.
             for proxy in proxy::of_starting(self.identifier.host(), *pid) {
@@ -236,7 +234,7 @@ impl Classifier {
         match (placed, found) {
             (Err(error), _) => self.report(*pid, format!("cannot classify {error}")),
             (_, Ok(Some(found))) => {
-                let (name, image) = (&found.description.name, &found.description.image);
+                let (name, image) = (&found.description().name, &found.description().image);
                 tracing::debug!(pid, ?name, ?image, zone, "classified a container");
             }
             _ => tracing::debug!(pid, ?cgroup, "the process belongs to no container engine"),

@@ -7,9 +7,8 @@ use dsi_api::v1::{UnselectedContainer, ZoneReport};
 use dsi_api::zones::MAX_UNSELECTED;
 use dsi_engine::Image;
 use dsi_engine::instance::Instance;
+use dsi_node::containers::Description;
 use parking_lot::Mutex;
-
-use super::description::Description;
 
 /// How long a container is reported after it was last seen. It is longer than the pause between two process scans.
 pub(super) const SHOWN: Duration = Duration::from_secs(900);

@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 
 use super::event_loop::Driver;
 use crate::cluster::connection::Connection;
+use crate::cluster::relay;
 use crate::machine::{Action, Event};
 use crate::store::Stored;
 use crate::store::pending::StateFile;
@@ -31,7 +32,7 @@ impl<F: FnOnce()> Driver<F> {
                         Err("no relay is configured".to_owned()),
                     ));
                 };
-                let fetched = relay.fetch(self.directory.clone(), version);
+                let fetched = relay::fetch(relay, self.directory.clone(), version);
                 self.fetching = (version, JoinSet::from_iter([fetched]));
             }
             Action::Connect(mut hello) => {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dsi_api::v1::{FromManager, PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
+use dsi_node::config::{AddressSettings, Config};
 use dsi_transport::address::ServerAddress;
 use dsi_transport::resolve;
 use prometheus_client::registry::Registry;
@@ -20,7 +21,6 @@ use crate::boot::TrustedBoot;
 use crate::cluster::connection::{Connection, ConnectionEvent};
 use crate::cluster::gossip::{Gossip, GossipState};
 use crate::cluster::relay::RelayState;
-use crate::config::{AddressSettings, Config};
 use crate::hosts::Reported;
 use crate::inspection::Inspector;
 use crate::interfaces::AddressChange;

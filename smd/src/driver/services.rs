@@ -1,6 +1,7 @@
 //! The optional services (gossip, relay and metrics): starts them, updates their state, and replaces them on a reload.
 
 use dsi_engine::Phase;
+use dsi_node::config::{Config, IdentitySettings};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -8,7 +9,6 @@ use super::event_loop::Driver;
 use crate::boot::Follower;
 use crate::cluster::gossip::Gossip;
 use crate::cluster::relay::{Relay, RelayState};
-use crate::config::{Config, IdentitySettings};
 use crate::machine::{Event, Machine};
 use crate::mesh::Mesh;
 use crate::perimeter::{self, Perimeter};

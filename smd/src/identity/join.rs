@@ -11,6 +11,7 @@ use dsi_api::v1::enrolment_client::EnrolmentClient;
 use dsi_api::v1::{Evidence, EvidenceWanted, JoinRequest, JoinResponse};
 use dsi_enrolment::attestation::{self, AttestationError, Challenge};
 use dsi_enrolment::token::JoinToken;
+use dsi_node::files::{Identity, NodeDescription, PersistError};
 use dsi_pki::{Identity as CertificateIdentity, PkiError, PrivateKey, Role};
 use dsi_signin::Refusal;
 use dsi_signin::cloud::Metadata;
@@ -26,7 +27,7 @@ use crate::identity::addresses::{own_addresses, with_both_families};
 use crate::identity::cloud;
 use crate::identity::status::{describe, is_lost};
 use crate::identity::tpm::{self, TpmError};
-use crate::store::directory::{Directory, Identity, NodeDescription, PersistError};
+use crate::store::directory::Directory;
 
 /// The largest response to a join request, in bytes.
 pub(super) const MAX_RESPONSE: usize = 64 << 10;

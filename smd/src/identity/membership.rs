@@ -2,6 +2,7 @@
 
 use dsi_api::v1::membership_client::MembershipClient;
 use dsi_api::v1::{CheckMembershipRequest, CheckMembershipResponse, DepartRequest};
+use dsi_node::files::PersistError;
 use dsi_transport::address::ServerAddress;
 use dsi_transport::servers;
 use dsi_transport::tls::ConnectError;
@@ -9,7 +10,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::identity::status::describe;
-use crate::store::directory::{Directory, PersistError};
+use crate::store::directory::Directory;
 
 /// Why a server has given no answer.
 #[derive(Debug, thiserror::Error)]

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{RenewRequest, Roots, UseCertificateRequest};
+use dsi_node::files::PersistError;
 use dsi_pki::{Identity, Lifetime, PkiError, PrivateKey, RootId};
 use dsi_transport::address::ServerAddress;
 use dsi_transport::servers;
@@ -18,7 +19,7 @@ use tonic::transport::Channel;
 
 use crate::identity::status::describe;
 use crate::metrics::Metrics;
-use crate::store::directory::{Directory, PersistError};
+use crate::store::directory::Directory;
 use crate::time::{Clock, Timing};
 
 /// The longest pause after a failed renewal.

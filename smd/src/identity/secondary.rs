@@ -5,12 +5,13 @@ use std::fs::{File, TryLockError};
 use std::time::{Duration, SystemTime};
 
 use dsi_api::v1::RenewRequest;
+use dsi_node::files::PersistError;
 use dsi_pki::{Authority, Lifetime, PrivateKey, RootId};
 use dsi_transport::address::ServerAddress;
 use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 
 use crate::identity::renewal::{RenewalError, connect};
-use crate::store::directory::{Directory, PersistError};
+use crate::store::directory::Directory;
 
 /// Generates a key, and issues a certificate for it that names this node and a ScID.
 ///

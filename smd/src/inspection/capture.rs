@@ -6,9 +6,10 @@ use dsi_api::inspection::{MAX_CAPTURE_BYTES, MAX_CAPTURE_DURATION, MAX_SNAP_LENG
 use dsi_api::v1::inspection_reply::Body;
 use dsi_api::v1::{CapturedPacket, CapturedPackets, StartCapture};
 use dsi_engine::ScId;
+use dsi_node::inspection::{Inspect, Packets};
 use tokio::sync::mpsc;
 
-use super::{Inspect, InspectError, PART, Packets};
+use super::{InspectError, PART};
 
 /// How long captured packets are batched, and how soon a stop is noticed.
 const TICK: Duration = Duration::from_millis(100);

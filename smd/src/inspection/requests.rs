@@ -8,11 +8,12 @@ use dsi_api::inspection::{MAX_REQUESTS, WINDOW};
 use dsi_api::v1::{
     self, FromManager, from_manager, inspection_reply as reply, inspection_request::Body,
 };
+use dsi_node::inspection::{Inspect, processes_and_containers, sockets};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use super::{Inspect, InspectError, Inspector, PART, capture, lists};
+use super::{InspectError, Inspector, PART, capture};
 
 /// The most inspection replies that wait for the server's acknowledgements. This absorbs a burst of about 4 MiB of
 /// captured packets.
@@ -146,7 +147,7 @@ impl Replies {
 type Queue = mpsc::Sender<reply::Body>;
 
 fn send_processes(module: &mut dyn Inspect, queue: &Queue) -> Result<(), InspectError> {
-    let mut processes = lists::processes_and_containers(module)?;
+    let mut processes = processes_and_containers(module)?;
     for v1::ProcessContext { command, .. } in &mut processes {
         if let Some(end) = (MAX_COMMAND..command.len()).find(|at| command.is_char_boundary(*at)) {
             command.replace_range(end.., "…");
@@ -159,7 +160,7 @@ fn send_processes(module: &mut dyn Inspect, queue: &Queue) -> Result<(), Inspect
 }
 
 fn send_sockets(module: &mut dyn Inspect, queue: &Queue) -> Result<(), InspectError> {
-    send_in_parts(lists::sockets(module)?, queue, |sockets| {
+    send_in_parts(sockets(module)?, queue, |sockets| {
         reply::Body::Sockets(v1::SocketList { sockets })
     });
     Ok(())

@@ -8,11 +8,11 @@ use dsi_api::v1::AddressReport;
 use dsi_engine::network::{
     MAX_LINK_LOCAL, MAX_NETWORKS, MAX_UNLISTED, TUNNEL_PREFIX, is_link_local,
 };
+use dsi_node::config::AddressSettings;
 use ipnet::IpNet;
 use netlink_packet_route::address::AddressHeaderFlags;
 
 use super::rtnetlink::{Address, Link, Route, is_global};
-use crate::config::AddressSettings;
 
 /// The bridges of pods, as the CNI plugin `bridge` (also under flannel), kubenet and kube-router name them.
 const POD_BRIDGES: [&str; 3] = ["cni0", "cbr0", "kube-bridge"];

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use dsi_api::v1::{AddressReport, from_manager};
 use dsi_engine::network::MAX_PRIVATE;
+use dsi_node::config::AddressSettings;
+use dsi_node::files::NodeDescription;
 use ipnet::IpNet;
 use procfs::ProcResult;
 use procfs::process::{FDTarget, Process};
@@ -22,11 +24,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::classify::Inventory;
 use super::rtnetlink::{self, Changes};
-use crate::config::AddressSettings;
 use crate::kernel::KernelAccess;
 use crate::pods::{Found, Pods, Setup};
 use crate::service_link::{LinkEvent, ServiceLink};
-use crate::store::directory::NodeDescription;
 
 /// Interface changes within this time after the first change are handled in one scan.
 const DEBOUNCE: Duration = Duration::from_millis(50);

@@ -9,9 +9,9 @@ use dsi_daemon::label::MANAGEMENT;
 use dsi_netlink::{
     AuditSubscription, Netlink, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey,
 };
+use dsi_node::inspection::Inspect;
 use ipnet::IpNet;
 
-use crate::inspection::Inspect;
 use crate::scan::{ProcFs, Processes};
 
 /// An open connection to the module. Calls block.

@@ -10,6 +10,7 @@ use dsi_bundle::signers::Signers;
 use dsi_daemon::watchdog::Progress;
 use dsi_engine::image::{FORMAT, Image};
 use dsi_netlink::{NetlinkError, Status};
+use dsi_node::files::Identity;
 
 use super::access::{Kernel, KernelAccess, check_release};
 use super::node_map::LoadedMap;
@@ -17,7 +18,6 @@ use crate::hosts::Hosts;
 use crate::peers::{Peers, Taken};
 use crate::preflight;
 use crate::service_link::ServerLink;
-use crate::store::directory::Identity;
 
 /// An operation that the kernel thread runs on the module.
 #[derive(Clone, Debug)]

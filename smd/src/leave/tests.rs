@@ -7,12 +7,12 @@ use dsi_bundle::signature::{Signer, generate_signer};
 use dsi_bundle::signers::{NamedSigner, add_signature};
 use dsi_engine::SnId;
 use dsi_engine::release::Release;
+use dsi_node::files::{Identity, NodeDescription};
 use dsi_transport::tls::ClientCredentials;
 use tempfile::TempDir;
 use uuid::Uuid;
 
 use super::*;
-use crate::store::directory::{Identity, NodeDescription};
 
 const CLUSTER: Uuid = Uuid::from_bytes([7; 16]);
 

@@ -16,13 +16,13 @@ use std::time::{Duration, Instant};
 use dsi_api::v1::{ToManager, from_manager, to_manager};
 use dsi_bundle::signature::{self, Signer};
 use dsi_netlink::{NetlinkError, Notice, Status};
+use dsi_node::files::NodeDescription;
 use dsp_schema::CompileInput;
 use prost::Message as _;
 use uuid::Uuid;
 
 use super::*;
 use crate::kernel::operations::{BroughtUp, Operation, OperationError, Outcome};
-use crate::store::directory::NodeDescription;
 use crate::store::rollback::StoredRollback;
 
 const SOURCE: &str = r#"<DSP xmlns="urn:dsi:dsp:1" version_label="t" mode="enforcing" default="deny">

@@ -8,15 +8,13 @@ use std::collections::HashSet;
 use std::io;
 use std::net::IpAddr;
 
+use dsi_node::routes::{Channel, family};
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage as Rtnl;
 use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage,
 };
-
-use super::netlink::Channel;
-use super::routing::family;
 
 /// This machine's usable addresses.
 pub(super) struct Addresses {

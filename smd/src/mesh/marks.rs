@@ -7,11 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use dsi_engine::network::MARK_DIRECT;
+use dsi_node::routes::DEVICE;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::rules::{MARK_FROM_TUNNEL, MARK_KUBE_MASQUERADE};
-use super::wireguard::DEVICE;
 use crate::nft::Table;
 
 /// The kernel module of nftables' IPv6 route lookups.

@@ -3,12 +3,11 @@
 use std::io;
 use std::path::Path;
 
+use dsi_node::routes::{Channel, DEVICE};
 use netlink_sys::protocols::NETLINK_ROUTE;
 
-use super::netlink::Channel;
 use super::routing::{self, Routes, TABLE};
-use super::wireguard::{self, DEVICE};
-use super::{marks, rules};
+use super::{marks, rules, wireguard};
 
 /// Removes the routing rules, the device and the routes, if there are any, and the nftables tables that have a marker
 /// in `runtime`. No manager may be running.

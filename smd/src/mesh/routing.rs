@@ -3,20 +3,17 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::os::unix::net::UnixDatagram;
 
+use dsi_node::routes::{Channel, family, ignore};
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteType,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage as Rtnl};
-use netlink_sys::protocols::NETLINK_ROUTE;
 use rustix::io::Errno;
 
-use super::netlink::{Channel, ignore};
 use super::rules::flush_ipv6_caches;
-use super::wireguard::DEVICE;
 
 /// The routing table for the peers' prefixes, and the one for probes inside the tunnel.
 pub(super) const TABLE: u32 = 1051;
@@ -36,13 +33,6 @@ pub(super) enum Route {
 }
 
 pub(super) type Routes = HashMap<IpNet, Route>;
-
-pub(super) fn family(ipv4: bool) -> AddressFamily {
-    match ipv4 {
-        true => AddressFamily::Inet,
-        false => AddressFamily::Inet6,
-    }
-}
 
 fn address(address: &RouteAddress) -> Option<IpAddr> {
     match address {
@@ -181,40 +171,6 @@ pub(super) fn exclude(routes: &mut Routes, others: impl Iterator<Item = IpNet>) 
         if around.any(|network| routes.contains_key(&network.trunc())) {
             routes.entry(other).or_insert(Route::Throw);
         }
-    }
-}
-
-/// Whether this machine would send to an address through `device`, or `None` if the address is not another machine's.
-pub(super) fn uses_device(
-    channel: &mut Channel,
-    to: IpAddr,
-    device: u32,
-) -> io::Result<Option<bool>> {
-    let mut message = RouteMessage::default();
-    message.header.address_family = family(to.is_ipv4());
-    message.header.destination_prefix_length = IpNet::from(to).prefix_len();
-    message
-        .attributes
-        .push(RouteAttribute::Destination(to.into()));
-    let mut uses = None;
-    channel.request(Rtnl::GetRoute(message), NLM_F_ACK, |reply| {
-        if let Rtnl::NewRoute(route) = reply
-            && route.header.kind == RouteType::Unicast
-        {
-            uses = Some(route.attributes.contains(&RouteAttribute::Oif(device)));
-        }
-    })?;
-    Ok(uses)
-}
-
-/// Whether this machine sends to an address through DSI's tunnel. It needs no privilege.
-///
-/// # Errors
-/// The kernel cannot be asked, or has no route.
-pub fn is_tunnelled(to: IpAddr) -> io::Result<bool> {
-    match rustix::net::netdevice::name_to_index(UnixDatagram::unbound()?, DEVICE) {
-        Err(Errno::NODEV) => Ok(false),
-        device => Ok(uses_device(&mut Channel::open(NETLINK_ROUTE)?, to, device?)? == Some(true)),
     }
 }
 

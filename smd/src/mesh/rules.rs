@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::{fs, io};
 
 use dsi_engine::network::{MARK_DIRECT, MARK_PROBE};
+use dsi_node::routes::{Channel, DEVICE, family, ignore};
 use ipnet::IpNet;
 use netlink_packet_core::NLM_F_CREATE;
 use netlink_packet_route::RouteNetlinkMessage as Rtnl;
@@ -15,10 +16,8 @@ use netlink_packet_route::rule::{
 use rustix::io::Errno;
 
 use super::message::Via;
-use super::netlink::{Channel, ignore};
-use super::routing::{PROBE_TABLE, PROTOCOL, TABLE, any, family};
+use super::routing::{PROBE_TABLE, PROTOCOL, TABLE, any};
 use super::settings::Settings;
-use super::wireguard::DEVICE;
 
 /// The priorities of the rules. `dsi.postrm` repeats them.
 const BYPASS: u32 = 1051;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use dsi_api::DEFAULT_PORT;
 use dsi_api::v1::{self, from_manager};
+use dsi_node::config::Config;
 use dsi_transport::address::ServerAddress;
 use ipnet::IpNet;
 use tokio::sync::{broadcast, watch};
@@ -24,7 +25,6 @@ use super::paths::Paths;
 use super::settings::{Demand, Settings};
 use super::sockets::Sockets;
 use super::tunnel::{Applied, Outcome, Plan, Tunnel, block};
-use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::pods::{Batch, Pods};

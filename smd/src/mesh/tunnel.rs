@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use dsi_api::v1;
 use dsi_engine::network::MARK_DIRECT;
 use dsi_netlink::Netlink;
+use dsi_node::routes::{Channel, DEVICE};
 use ipnet::IpNet;
 use netlink_sys::protocols::NETLINK_ROUTE;
 
@@ -20,14 +21,13 @@ use super::addresses::Addresses;
 use super::endpoint::Endpoint;
 use super::error::MeshError;
 use super::keys::Keys;
-use super::netlink::Channel;
 use super::path::{Family, Setup};
 use super::routing::{self, PROBE_TABLE, Route, Routes, TABLE};
 use super::rules::{self, Selection};
 use super::settings::Settings;
 use super::sockets::underlay;
 use super::vrf;
-use super::wireguard::{self, DEVICE, Device, Key, Peer, SINK, Wireguard};
+use super::wireguard::{self, Device, Key, Peer, SINK, Wireguard};
 use crate::peers::{NodeMap, Peers};
 
 /// WireGuard's overhead over IPv6. Over IPv4 it is less, but an endpoint may change its family.
@@ -342,7 +342,8 @@ impl Tunnel {
             });
             // An unreachable address is reported by its probes.
             if let Some(to) = routed.next()
-                && let Ok(Some(false)) = routing::uses_device(&mut self.routing, to, device.index)
+                && let Ok(Some(false)) =
+                    dsi_node::routes::uses_device(&mut self.routing, to, device.index)
             {
                 return Err(MeshError::Diverted(to));
             }

@@ -4,13 +4,13 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::{fs, io};
 
+use dsi_node::routes::Channel;
 use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage as Rtnl;
 use netlink_packet_route::address::AddressMessage;
 use rustix::net::netdevice::index_to_name;
 
 use super::addresses::local_address;
-use super::netlink::Channel;
 
 /// `IFF_MASTER | IFF_NOARP`. sysfs shows no type for a VRF, but the only other device with both flags is a bond, which has one.
 const VRF_FLAGS: u32 = 0x480;

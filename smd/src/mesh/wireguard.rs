@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use dsi_engine::network::MARK_DIRECT;
+use dsi_node::routes::{Channel, DEVICE, ignore};
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_generic::GenlMessage;
@@ -25,10 +26,8 @@ use netlink_sys::protocols::NETLINK_GENERIC;
 use rustix::io::Errno;
 use zeroize::Zeroize as _;
 
-use super::netlink::{Channel, ignore};
 use super::rules::rp_filter;
 
-pub(super) const DEVICE: &str = "dsi0";
 /// A device that exists only while the kernel derives a public key.
 const KEY_DEVICE: &str = "dsikey";
 const LOOSE: u8 = 2;

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use dsi_engine::{Image, Moment, Phase, SnId};
+use dsi_node::config::{Config, MARKER};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use super::openings::{self, Openings, Traffic};
 use super::ruleset::Ruleset;
 use super::{SSH_PORT, now, open_ports};
-use crate::config::{Config, MARKER};
 use crate::nft::{NftError, Table};
 use crate::store::directory::Directory;
 

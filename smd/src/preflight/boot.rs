@@ -5,8 +5,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use super::host::Host;
-use super::report::Report;
+use dsi_node::preflight::{Host, Report};
+
+use crate::distribution::Family;
 
 pub(super) fn check(host: &Host<'_>, report: &mut Report) {
     if host.has("etc/dsi/boot") && !host.has("run/dsi/boot") {
@@ -15,7 +16,7 @@ pub(super) fn check(host: &Host<'_>, report: &mut Report) {
             "/etc/dsi/boot exists, but this boot's initramfs did not load the boot policy",
             format!(
                 "run `{}`, and reboot. A rescue image or the vendor's unified kernel image never loads it",
-                host.family().rebuild_initramfs()
+                Family::of(host.root()).rebuild_initramfs()
             ),
         );
     }

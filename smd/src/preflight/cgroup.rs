@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use dsi_engine::Image;
+use dsi_node::preflight::{Host, Report};
 
-use super::host::Host;
-use super::report::Report;
 use crate::store::selectors::Selector;
 
 const FIX: &str = "boot with systemd.unified_cgroup_hierarchy=1";

@@ -2,9 +2,8 @@
 
 use std::fs;
 
+use dsi_node::preflight::Host;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
-
-use super::host::Host;
 
 /// The kernel compresses its configuration with `gzip -n`, so the header has no optional fields.
 const GZIP_HEADER: usize = 10;

@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-use super::host::Host;
-use super::report::Report;
+use dsi_node::preflight::{Host, Report};
+
 use crate::distribution::Family;
 
 fn enrol_dkms_key(host: &Host<'_>) -> String {
-    let certificate = host.family().dkms_certificate();
+    let certificate = Family::of(host.root()).dkms_certificate();
     format!("run `mokutil --import {certificate}`, reboot, and confirm the key at the console")
 }
 
@@ -52,7 +52,7 @@ impl Module {
             Self::Missing => report.obstacle(
                 "headers-missing",
                 format!("Linux {release} has neither the module nor the headers to build it"),
-                format!("install {}", host.family().module_packages(release)),
+                format!("install {}", Family::of(host.root()).module_packages(release)),
             ),
         }
         if host
@@ -99,7 +99,7 @@ fn check_signature(host: &Host<'_>, file: &str, cause: &str, report: &mut Report
         );
     };
     // Red Hat's family has no prebuilt modules, and its DKMS has no directory of its own.
-    let is_dkms_only = host.family() == Family::RedHat;
+    let is_dkms_only = Family::of(host.root()) == Family::RedHat;
     if signer.is_empty() {
         let prebuilt = match is_dkms_only {
             true => "",

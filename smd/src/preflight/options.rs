@@ -1,9 +1,9 @@
 //! Checks the kernel options that the module and optional features need.
 
+use dsi_node::preflight::{Host, Report};
+
 use super::config::KernelConfig;
-use super::host::Host;
 use super::module::Module;
-use super::report::Report;
 
 /// The kernel options without which the module does not build or load.
 const TO_LOAD: [(&str, &str); 13] = [

@@ -3,9 +3,9 @@
 //! A hook has one slot for each LSM that is built into the kernel. It is therefore full only if all of them are active
 //! and all implement it.
 
+use dsi_node::preflight::{Host, Report};
+
 use super::config::KernelConfig;
-use super::host::Host;
-use super::report::Report;
 
 /// The options that `MAX_LSM_COUNT` counts in linux/lsm_count.h. `SECURITY` stands for `capability`.
 const COUNTED: [&str; 14] = [

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
+use dsi_node::preflight::{Host, Report};
+
 use super::config::KernelConfig;
-use super::host::Host;
-use super::report::Report;
 use crate::mesh::vrf;
 
 const MODPROBE_DIRECTORIES: [&str; 3] = ["etc/modprobe.d", "run/modprobe.d", "lib/modprobe.d"];

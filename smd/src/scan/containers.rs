@@ -4,9 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use dsi_engine::{Image, ScId};
+use dsi_node::containers::{Description, Membership, proxy};
 
 use super::process::{Process, Processes};
-use crate::containers::{self, Description, Membership, proxy};
+use dsi_node::containers;
 
 /// Warnings of one scan about containers that cannot be classified.
 const MAX_WARNINGS: usize = 32;

@@ -7,11 +7,11 @@ use dsi_engine::image::WorkloadEntry;
 use dsi_engine::instance::{ANY_USER, Instance};
 use dsi_engine::workload::file_name;
 use dsi_engine::{Image, ScId};
+use dsi_node::containers::Membership;
+use dsi_node::processes::unit_of;
 
 use super::process::{Listeners, Process, Processes, oldest_by_unit};
-use crate::containers::Membership;
 use crate::units::files::UnitFiles;
-use crate::units::unit_of;
 
 /// Programs that run many different services, without their versions. Which one is in their arguments.
 const SHARED: &str = "ash bash beam.smp bun busybox catatonit conmon dash deno docker dotnet env flock guile java jsvc ksh \

@@ -11,12 +11,13 @@ use dsi_engine::{
     instance::{ANY_USER, Instance},
 };
 use dsi_engine::{image::WorkloadEntry, workload::Selected};
+use dsi_node::containers::Description;
+use dsi_node::processes::unit_of;
 
 use super::containers::Contained;
 use super::process::{Process, Processes, ScanError};
 use super::stranded::restart_obstacle;
-use crate::containers::Description;
-use crate::units::{files::UnitFiles, unit_of};
+use crate::units::files::UnitFiles;
 
 /// The parts of a policy that put processes into zones.
 pub(super) struct Selectors<'a> {

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 
 use dsi_engine::ScId;
 use dsi_netlink::NetlinkError;
-
-use crate::containers::Membership;
-use crate::units::unit_of;
+use dsi_node::containers::Membership;
+use dsi_node::processes::unit_of;
 
 /// Why the processes cannot be inspected.
 #[derive(Debug, thiserror::Error)]

@@ -10,11 +10,13 @@ use dsi_engine::image::{
     ProcessEntry, SocketEntry, SystemEntry, TransitionEntry, UnixEntry, WorkloadEntry,
 };
 use dsi_engine::{Image, ScId};
+use dsi_node::containers::Membership;
+use dsi_node::processes::unit_of;
 
 use super::process::{Process, Processes, oldest_by_unit};
 use super::survey::Pass;
-use crate::containers::Membership;
-use crate::units::{files::UnitFiles, holds_sessions, unit_of};
+use crate::units::files::UnitFiles;
+use crate::units::holds_sessions;
 
 /// Of some ScIDs, those that no rule of a policy names for a process.
 pub(super) fn unnamed(image: &Image<'_>, mut zones: BTreeSet<ScId>) -> BTreeSet<ScId> {

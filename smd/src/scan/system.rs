@@ -11,15 +11,16 @@ use std::path::{Path, PathBuf};
 use dsi_engine::ScId;
 use dsi_engine::workload::file_name;
 use dsi_netlink::{Netlink, NetlinkError};
+use dsi_node::containers::Membership;
 use procfs::net::{TcpState, UnixState};
 use procfs::process::{self, FDTarget, StatFlags, Status};
 use procfs::{FromBufRead as _, ProcError, ProcResult, ProcessCGroups};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::process::{Listeners, Process, Processes, ScanError};
-use crate::containers::{self, Membership};
 use crate::file_label::label_of;
 use crate::systemctl::systemctl;
+use dsi_node::containers;
 
 /// What the kernel appends to the path of an executable that was removed or replaced.
 const DELETED: &[u8] = b" (deleted)";

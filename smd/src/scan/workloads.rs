@@ -11,13 +11,14 @@ use dsi_engine::Image;
 use dsi_engine::container::{self, Reference, pattern};
 use dsi_engine::image::{ContainerEntry, WorkloadEntry};
 use dsi_engine::instance::{ANY_USER, Instance};
+use dsi_node::containers::Description;
+use dsi_node::processes::unit_of;
 
 use super::containers::Contained;
 use super::process::Process;
 use super::system::open_in;
-use crate::containers::Description;
 use crate::units::files::{PROGRAM_DIRECTORIES, UnitFiles};
-use crate::units::{is_within, stem, template_of, unit_of};
+use crate::units::{is_within, stem, template_of};
 
 /// The most workloads for which a scan looks for a similar name.
 const MAX_SEARCHES: usize = 1000;
@@ -325,8 +326,8 @@ mod tests {
     use dsi_engine::ScId;
 
     use super::*;
-    use crate::containers::Runtime;
     use crate::units::files::machine;
+    use dsi_node::containers::Runtime;
 
     const SELECTS: &str = "selects";
     const NOTHING: &str = "nothing";

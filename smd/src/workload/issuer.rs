@@ -5,12 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_engine::{Moment, Phase, ScId, SnId};
+use dsi_node::config::IdentitySettings;
 use dsi_pki::{PkiError, SubjectKey};
 use tokio::sync::watch;
 
 use super::material::{Domain, Material, NodeCa};
 use super::refusal::Refusal;
-use crate::config::IdentitySettings;
 use crate::time::Clock;
 
 /// A certificate is never renewed sooner than this, even if its CA is about to expire.

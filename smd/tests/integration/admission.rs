@@ -8,10 +8,11 @@ use std::time::Duration;
 use dsi_api::v1::{self, demands::Machine};
 use dsi_enrolment::attestation::{AttestationError, Challenge, Tpm};
 use dsi_enrolment::token::{JoinToken, TokenSecret};
+use dsi_node::files::NodeDescription;
 use dsi_testing::{Cluster, until};
 use smd::identity::join::{JoinError, JoinOptions, join};
 use smd::identity::tpm;
-use smd::store::directory::{Directory, NodeDescription};
+use smd::store::directory::Directory;
 use tempfile::TempDir;
 use tonic::{Code, Status};
 

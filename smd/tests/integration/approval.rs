@@ -2,9 +2,9 @@
 
 use dsi_api::v1;
 use dsi_enrolment::token::JoinToken;
+use dsi_node::files::NodeDescription;
 use dsi_testing::{Cluster, until, within};
 use smd::identity::join::{JoinError, JoinOptions};
-use smd::store::directory::NodeDescription;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use dsi_api::v1;
 use dsi_api::v1::relay_client::RelayClient;
+use dsi_node::config::Upstream;
 use dsi_testing::{Cluster, Killed, figure, get, reserve, until};
 use dsi_transport::tls;
 use rustix::process::Signal;
-use smd::cluster::relay::Upstream;
 use smd::identity::secondary;
 use smd::store::directory::Directory;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};

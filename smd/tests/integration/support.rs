@@ -14,20 +14,20 @@ use dsi_bundle::signature::{self, Signer};
 use dsi_daemon::watchdog::Watchdog;
 use dsi_enrolment::token::JoinToken;
 use dsi_netlink::{Class, Event, Phase, Reason};
+use dsi_node::config::Config as ManagerConfig;
+use dsi_node::files::NodeDescription;
 use dsi_testing::{Cluster, Running, until, within};
 use dsi_transport::address::ServerAddress;
 use dsi_transport::tls::{self, ClientCredentials};
 use dsp_schema::CompileInput;
-use smd::config::Config as ManagerConfig;
+use kernel::FakeKernel;
 use smd::driver::Manager;
 use smd::identity::join::{JoinError, JoinOptions, join};
-use smd::store::directory::{Directory, NodeDescription};
+use smd::store::directory::Directory;
 use smd::time::{self, Now, Timing};
 use tokio::sync::watch;
 use tonic::{Code, Status, Streaming};
 use uuid::Uuid;
-
-use kernel::FakeKernel;
 
 /// The next message of a stream.
 pub async fn next<T>(what: &str, stream: &mut Streaming<T>) -> T {
@@ -181,8 +181,8 @@ impl Node {
                 revocation_port: 0,
                 relay_listen: None,
                 relay: None,
-                addresses: smd::config::AddressSettings::default(),
-                identity: smd::config::IdentitySettings::default(),
+                addresses: dsi_node::config::AddressSettings::default(),
+                identity: dsi_node::config::IdentitySettings::default(),
             }),
             boot: None,
             watchdog: Watchdog::default(),

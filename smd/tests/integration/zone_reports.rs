@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dsi_api::v1::{self, PolicyBundle, ZoneUnitKind as Kind, zones_client::ZonesClient};
 use dsi_engine::ScId;
+use dsi_node::containers::Membership;
 use dsi_testing::{Cluster, until_ok};
-use smd::containers::Membership;
 
 use crate::alarms::await_alarm;
 use crate::support::kernel::FakeProcess;

@@ -2,15 +2,15 @@
 //! What runs out on a node that reaches no server, and so cannot be seen from the leader.
 
 use dsi_advisor::time::{self, moment_ms};
+use dsi_node::files::NodeFiles;
 use dsi_pki::Lifetime;
-use smd::store::directory::Directory;
 
 use super::findings::{Severity, Subject};
 
 const WEEK: i64 = 7 * 24 * 3600;
 const RECONNECT: &str = "see `journalctl -u smd` for why it has no server";
 
-pub fn check(directory: &Directory, name: &str, this: &mut Subject<'_>) {
+pub fn check(directory: &NodeFiles, name: &str, this: &mut Subject<'_>) {
     let now = i64::try_from(time::now()).unwrap_or(i64::MAX);
     let own = directory.credentials().ok().and_then(|it| it.own);
     if let Some(life) = own.and_then(|it| Lifetime::of_certificate(&it.certificate_der).ok()) {

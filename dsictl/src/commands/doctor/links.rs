@@ -14,7 +14,7 @@ use dsi_engine::{
     files::{AREAS, Area, FileMode, Tree},
     image::FileRole,
 };
-use smd::store::directory::Directory;
+use dsi_node::files::NodeFiles;
 
 use super::findings::{Findings, Subject};
 
@@ -30,7 +30,7 @@ struct Listed {
 }
 
 /// Checks the paths of the policy that the node's manager has stored.
-pub fn check(directory: &Directory, found: &mut Findings) {
+pub fn check(directory: &NodeFiles, found: &mut Findings) {
     if let Ok(Some(bundle)) = directory.policy() {
         let paths = listed(&bundle.image).unwrap_or_default();
         report(&FileScan::new("/".as_ref()), &paths, found);

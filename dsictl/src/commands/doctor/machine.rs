@@ -10,9 +10,9 @@ use std::{
 
 use dsi_api::v1::PathLapse;
 use dsi_netlink::{Mode, Netlink, NetlinkError};
+use dsi_node::{files::NodeFiles, preflight};
 use dsi_storage::files;
 use dsi_transport::address::ServerAddress;
-use smd::{preflight, store::directory::Directory};
 use zeroize::Zeroizing;
 
 use super::{
@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CLOSED: [&str; 4] = [
     "/etc/dsi",
     "/var/lib/dsi",
-    smd::config::DEFAULT_DIRECTORY,
+    dsi_node::config::DEFAULT_DIRECTORY,
     ssd::config::DEFAULT_DIRECTORY,
 ];
 
@@ -63,15 +63,15 @@ pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) -> Vec
     if !has_role("node", &directory.join("node.json"), found) {
         return Vec::new();
     }
-    links::check(&Directory::new(directory), found);
-    super::secrets::check(&Directory::new(directory), found);
+    links::check(&NodeFiles::new(directory), found);
+    super::secrets::check(&NodeFiles::new(directory), found);
     let mut this = found.about("this node");
-    units::check(&Directory::new(directory), &mut this);
+    units::check(&NodeFiles::new(directory), &mut this);
     check_signing_key(profile, &mut this);
     if profile != Path::new(SYSTEM_PROFILE) {
         check_signing_key(Path::new(SYSTEM_PROFILE), &mut this);
     }
-    let node = match Directory::new(directory).identity() {
+    let node = match NodeFiles::new(directory).identity() {
         Ok(identity) => identity.node,
         Err(error) => {
             this.problem(
@@ -82,8 +82,8 @@ pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) -> Vec
             return Vec::new();
         }
     };
-    expiry::check(&Directory::new(directory), &node.name, &mut this);
-    let is_up = is_running("smd", directory, smd::config::DEFAULT_DIRECTORY);
+    expiry::check(&NodeFiles::new(directory), &node.name, &mut this);
+    let is_up = is_running("smd", directory, dsi_node::config::DEFAULT_DIRECTORY);
     if is_up {
         check_closed(directory, &CLOSED, &mut this);
     } else {
@@ -108,7 +108,7 @@ pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) -> Vec
         ),
         Err(error) => this.problem("module-error", error, format!("{AS_ROOT}, and see `journalctl -k`")),
     }
-    let configured = match smd::config::Config::load(directory, None, None) {
+    let configured = match dsi_node::config::Config::load(directory, None, None) {
         Ok(config) => config.servers,
         Err(error) => {
             let verb = if is_up { "reload" } else { "start" };

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use dsi_advisor::file_scan::{FileScan, path_of};
 use dsi_engine::{Image, image::FileRole};
-use smd::store::directory::Directory;
+use dsi_node::files::NodeFiles;
 
 use super::findings::Findings;
 use crate::commands::shared::secrets;
@@ -14,7 +14,7 @@ use crate::commands::shared::secrets;
 const PLACES: [&str; 3] = ["/etc", "/opt", "/usr/local/etc"];
 
 /// Checks the node's files, if the policy that its manager has stored has a strict zone.
-pub fn check(directory: &Directory, found: &mut Findings) {
+pub fn check(directory: &NodeFiles, found: &mut Findings) {
     let Ok(Some(bundle)) = directory.policy() else {
         return;
     };

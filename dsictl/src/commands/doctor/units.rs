@@ -7,13 +7,13 @@ use dsi_engine::{
     Image, ScId, SnId,
     instance::{ANY_USER, Instance},
 };
-use smd::store::directory::Directory;
+use dsi_node::files::NodeFiles;
 
 use super::findings::Subject;
 use crate::commands::shared::unconfined::fix;
 
 /// Checks the units that the stored policy selects.
-pub fn check(directory: &Directory, this: &mut Subject<'_>) {
+pub fn check(directory: &NodeFiles, this: &mut Subject<'_>) {
     let Ok(Some(bundle)) = directory.policy() else {
         return;
     };

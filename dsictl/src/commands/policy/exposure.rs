@@ -43,7 +43,7 @@ pub struct PolicyExposure {
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
     /// The directory of this machine's manager
-    #[arg(long, value_name = "DIR", default_value = smd::config::DEFAULT_DIRECTORY)]
+    #[arg(long, value_name = "DIR", default_value = dsi_node::config::DEFAULT_DIRECTORY)]
     node_dir: PathBuf,
 }
 
@@ -133,7 +133,7 @@ impl Report for Exposure {
 
 fn open(arguments: &PolicyExposure, profile: &Path) -> Result<NamedPolicy, Failure> {
     let stored = || {
-        smd::store::directory::Directory::new(&arguments.node_dir)
+        dsi_node::files::NodeFiles::new(&arguments.node_dir)
             .policy()
             .ok()?
     };

@@ -12,10 +12,10 @@ use dsi_advisor::{
     container::{COMPOSE_LABELS, Container},
     infer::{self, Left, Zone},
 };
+use dsi_node::containers::Runtime;
 use dsi_storage::files;
 use dsp_schema::input::encoding;
 use serde::Serialize;
-use smd::containers::Runtime;
 
 use crate::{
     failure::Failure,
@@ -92,7 +92,7 @@ impl Report for Inferred {
 }
 
 fn container(pid: u32, cgroup: &str) -> Option<Container> {
-    let found = smd::containers::describe(pid, cgroup)?;
+    let found = dsi_node::containers::describe(pid, cgroup)?;
     let labels = found.pod.as_ref().map(|pod| pod.labels.clone());
     let compose = found.compose.clone().map(<[String; 2]>::from);
     let compose = COMPOSE_LABELS

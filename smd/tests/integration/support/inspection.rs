@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use dsi_netlink::{CapturedPacket, Level, NetlinkError, SocketEntry, TaskEntry};
-use smd::inspection::{Inspect, Packets};
+use dsi_node::inspection::{Inspect, Packets};
 
 #[derive(Default)]
 pub struct Contents {

@@ -1,4 +1,4 @@
-//! A node's `/proc`, cgroups and engines' files, in a temporary directory.
+//! A node's `/proc`, cgroups and engines' files, in a temporary directory. The manager's tests use it too.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -11,9 +11,7 @@ use dsi_bundle::signers::Signers;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::containers::Description;
-use crate::containers::host::Host;
-use crate::containers::identify::Identifier;
+use super::{Description, Host, Identifier};
 
 pub const SHIM: &str = "/usr/bin/containerd-shim-runc-v2";
 
@@ -193,7 +191,7 @@ impl Node {
         self.spawn(pid, process);
         let found = self.identifier.starting(pid, process.cgroup);
         let found = found.map_err(|error| error.to_string())?;
-        Ok(found.map(|found| (*found.description).clone()))
+        Ok(found.map(|found| Description::clone(found.description())))
     }
 
     /// Like [`Self::ask`], for a container's process, which must be identified.
@@ -217,4 +215,39 @@ pub fn docker_record(name: &str, image: &str) -> Value {
         "Driver": "overlay2",
         "Config": {"Image": image, "Labels": null},
     })
+}
+
+/// The routing table of a container with the address 172.17.0.2.
+const ROUTES: &str = "Main:
+  +-- 0.0.0.0/0 3 0 5
+     |-- 0.0.0.0
+        /0 universe UNICAST
+     +-- 172.17.0.0/16 2 0 2
+        +-- 172.17.0.0/30 2 0 2
+           |-- 172.17.0.0
+              /16 link UNICAST
+           |-- 172.17.0.2
+              /32 host LOCAL
+        |-- 172.17.255.255
+           /32 link BROADCAST
+";
+
+pub const PROXY: Process<'_> = Process {
+    cgroup: "/system.slice/docker.service",
+    program: "/usr/sbin/docker-proxy",
+    arguments: "-proto tcp -host-ip :: -host-port 8080 -container-ip 172.17.0.2 -container-port 80",
+    ..DAEMON
+};
+
+/// Gives the process the addresses 172.17.0.2 and fd00::2.
+pub fn connect(node: &Node, pid: u32) {
+    node.write(&format!("proc/{pid}/net/fib_trie"), ROUTES);
+    let address = "fd000000000000000000000000000002 02 40 00 82     eth0\n";
+    node.write(&format!("proc/{pid}/net/if_inet6"), address);
+}
+
+/// Has Docker publish the ports 80 and 443 of a container.
+pub fn publish(node: &Node, number: u32) {
+    let path = format!("host/data/containers/{}/hostconfig.json", id(number));
+    node.write(&path, r#"{"PortBindings": {"80/tcp": [], "443/udp": []}}"#);
 }

@@ -13,11 +13,9 @@ use std::{fs, io, thread};
 use rustix::fs::inotify::{self, CreateFlags, Reader, WatchFlags};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
-use tokio::sync::watch::Receiver;
 
-use super::cgroup;
 use super::identify::Identifier;
-use crate::service_link::NodeState;
+use super::{CGROUPS, THIS_NODE, cgroup};
 
 /// How often a new cgroup is checked until its runtime has entered the container's root, and for how long.
 const POLL: Duration = Duration::from_millis(10);
@@ -36,15 +34,10 @@ pub(super) struct Starts {
     pending: HashMap<String, Instant>,
 }
 
-/// Starts the watching thread. Once the manager's driver has stopped, the thread ends at the next new cgroup.
-pub(super) fn watch(identifier: Arc<Identifier>, root: PathBuf, state: Receiver<NodeState>) {
-    let is_needed = move || {
-        state.has_changed().ok()?;
-        let policy = state.borrow().policy.clone();
-        Some(policy.is_none_or(|it| !it.image().meta().has_containers()))
-    };
+/// Starts the thread that watches this machine's cgroups. It calls `is_needed` for each new one, and ends at `None`.
+pub fn watch_starts(is_needed: impl Fn() -> Option<bool> + Send + 'static) {
     let run = move || -> io::Result<()> {
-        let mut starts = Starts::new(identifier, root)?;
+        let mut starts = Starts::new(THIS_NODE.clone(), CGROUPS.into())?;
         loop {
             starts.wait()?;
             match is_needed() {

@@ -1,5 +1,8 @@
 //! Describes a process: its program, unit, container and user. All texts are bounded, because processes choose them.
 
+mod open_ports;
+mod users;
+
 use std::io::Read as _;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -8,14 +11,15 @@ use dsi_api::v1::{Container, ProcessContext};
 use procfs::process::{Process, Status};
 use procfs::{FromBufRead as _, ProcessCGroups};
 
-use super::users::Users;
+pub(crate) use self::open_ports::holders;
+pub use self::open_ports::{TCP, UDP, listeners};
+use self::users::Users;
 use crate::containers::{Description, describe};
-use crate::units::unit_of;
 
 /// The most bytes of each text that describes a process, such as its program's path.
 const MAX_TEXT: usize = 256;
 /// How long a caller waits for user names that are not cached yet.
-pub(super) const NAME_WAIT: Duration = Duration::from_millis(250);
+pub const NAME_WAIT: Duration = Duration::from_millis(250);
 
 static USERS: LazyLock<Users> = LazyLock::new(|| {
     Users::start(|uid| {
@@ -40,13 +44,13 @@ pub(crate) fn of_pid(pid: u32, scid: u32) -> Option<ProcessContext> {
 }
 
 /// Adds the user's name to a process's context, if the name is resolved by the deadline.
-pub(super) fn with_user(context: ProcessContext, deadline: Instant) -> ProcessContext {
+pub fn with_user(context: ProcessContext, deadline: Instant) -> ProcessContext {
     let user = USERS.name(context.uid, deadline);
     ProcessContext { user, ..context }
 }
 
 /// A context without the user's name. Blocks if the process is in a container that is not cached.
-pub(super) fn new(
+pub fn recorded(
     (pid, uid, scid): (u32, u32, u32),
     [comm, program, cgroup]: [&str; 3],
 ) -> ProcessContext {
@@ -76,6 +80,15 @@ impl From<&Description> for Container {
     }
 }
 
+/// The unit that a cgroup belongs to: its first component that is not a slice. Empty if there is none.
+pub fn unit_of(cgroup: &str) -> &str {
+    let mut components = cgroup.split('/');
+    let unit = components.find(|it| !it.is_empty() && !it.ends_with(".slice"));
+    // systemd prefixes names that could clash with the kernel's files.
+    let unit = unit.map(|unit| unit.strip_prefix('_').unwrap_or(unit));
+    unit.filter(|unit| unit.contains('.')).unwrap_or("")
+}
+
 /// The path of a process's cgroup in the unified hierarchy, from the text of its file `cgroup`.
 pub(crate) fn unified_cgroup(text: &[u8]) -> String {
     let cgroups = ProcessCGroups::from_buf_read(text);
@@ -84,7 +97,7 @@ pub(crate) fn unified_cgroup(text: &[u8]) -> String {
 }
 
 /// The context of a live process, without the user's name.
-pub(super) fn read(pid: u32, scid: u32) -> Option<ProcessContext> {
+pub fn read(pid: u32, scid: u32) -> Option<ProcessContext> {
     let process = Process::new(pid.try_into().ok()?).ok()?;
     let text = |name| {
         let mut bytes = Vec::new();
@@ -99,7 +112,7 @@ pub(super) fn read(pid: u32, scid: u32) -> Option<ProcessContext> {
     let comm = text("comm")?;
     let comm = comm.strip_suffix('\n').unwrap_or(&comm);
     let texts = [comm, &program.to_string_lossy(), &cgroup];
-    Some(new((pid, status.ruid, scid), texts))
+    Some(recorded((pid, status.ruid, scid), texts))
 }
 
 #[cfg(test)]
@@ -118,10 +131,23 @@ mod tests {
     #[test]
     fn long_text_is_cut_between_characters() {
         let program = "\u{20ac}".repeat(1000);
-        let context = new((1, 0, 2), ["a", &program, "/system.slice/web.service"]);
+        let context = recorded((1, 0, 2), ["a", &program, "/system.slice/web.service"]);
         assert_eq!(
             (context.program.len(), &*context.unit),
             (255, "web.service")
         );
+    }
+
+    #[test]
+    fn unit_is_the_first_component_below_the_slices() {
+        for (cgroup, unit) in [
+            ("/system.slice/system-a.slice/a@1.service/x", "a@1.service"),
+            ("/system.slice/_cpu.service", "cpu.service"),
+            ("/system.slice", ""),
+            ("/docker/0123", ""),
+            ("/", ""),
+        ] {
+            assert_eq!(unit_of(cgroup), unit);
+        }
     }
 }

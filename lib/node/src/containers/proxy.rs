@@ -13,17 +13,19 @@ use super::host::Host;
 use super::monitor::Monitor;
 
 /// The name of the program.
-pub(crate) const PROGRAM: &str = "docker-proxy";
+pub const PROGRAM: &str = "docker-proxy";
 
 /// The cgroup in which Docker's unit runs its proxies.
 const DOCKER_UNIT: &str = "/system.slice/docker.service";
 
 /// A proxy that root runs outside any container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Proxy {
+pub struct Proxy {
+    /// The proxy's process.
     pub pid: u32,
-    /// The container's address and port.
+    /// The container's address.
     address: IpAddr,
+    /// The container's port.
     pub port: u16,
 }
 
@@ -87,7 +89,7 @@ pub(super) fn serving(host: &Host, proxies: &[Proxy], container: u32) -> Vec<Pro
 }
 
 /// The proxies of a container whose first process this is. Docker has started them before it.
-pub(super) fn of_starting(host: &Host, pid: u32) -> Vec<Proxy> {
+pub fn of_starting(host: &Host, pid: u32) -> Vec<Proxy> {
     let status = host.read(pid, "status").unwrap_or_default();
     let is_first = |line: &str| line.starts_with("NSpid:") && line.ends_with("\t1");
     if !status.lines().any(is_first) {
@@ -104,7 +106,7 @@ pub(super) fn of_starting(host: &Host, pid: u32) -> Vec<Proxy> {
     "{PROGRAM} (pid {pid}) stays in default, where it hides clients from its container's rules ({source}); set \
      \"userland-proxy\": false in /etc/docker/daemon.json"
 )]
-pub(crate) struct Unmoved {
+pub struct Unmoved {
     pub(super) pid: u32,
     pub(super) source: NetlinkError,
 }

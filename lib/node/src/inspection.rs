@@ -1,8 +1,12 @@
-//! The module's commands that inspection uses. Tests substitute a fake here.
+//! The module's commands that inspection uses, for which tests substitute a fake, and the lists that they give.
+
+mod lists;
 
 use std::time::Duration;
 
 use dsi_netlink::{Capture, CapturedPacket, Level, Netlink, NetlinkError, SocketEntry, TaskEntry};
+
+pub use self::lists::{processes, processes_and_containers, sockets};
 
 /// An open connection to the module. Calls block.
 pub trait Inspect: Send {

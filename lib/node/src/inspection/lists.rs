@@ -1,4 +1,4 @@
-//! Lists the node's processes and sockets, from the module and `/proc`. `dsictl` uses this for its local forms too.
+//! Lists the node's processes and sockets, from the module and `/proc`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
@@ -8,9 +8,8 @@ use dsi_engine::ScId;
 use dsi_netlink::NetlinkError;
 
 use super::Inspect;
-use crate::audit::context::{of_pid, unified_cgroup};
-use crate::audit::open_ports::holders;
 use crate::containers::describe;
+use crate::processes::{holders, of_pid, unified_cgroup};
 
 /// The kernel's TCP states from 1 on, as `ss` names them.
 const STATES: [&str; 11] = [
@@ -126,7 +125,7 @@ mod tests {
 
     #[test]
     fn command_lines_are_those_of_proc() {
-        assert!(command_line(std::process::id()).contains("smd"));
+        assert!(command_line(std::process::id()).contains("dsi_node"));
         assert_eq!(command_line(u32::MAX), "-");
     }
 }

@@ -1,42 +1,7 @@
 //! Tests of which `docker-proxy` belongs to which container.
 
-use super::node::{DAEMON, Node, Process, contained, id, scope};
+use super::node::{Node, PROXY, Process, connect, contained, publish, scope};
 use crate::containers::proxy;
-
-/// The routing table of a container with the address 172.17.0.2.
-const ROUTES: &str = "Main:
-  +-- 0.0.0.0/0 3 0 5
-     |-- 0.0.0.0
-        /0 universe UNICAST
-     +-- 172.17.0.0/16 2 0 2
-        +-- 172.17.0.0/30 2 0 2
-           |-- 172.17.0.0
-              /16 link UNICAST
-           |-- 172.17.0.2
-              /32 host LOCAL
-        |-- 172.17.255.255
-           /32 link BROADCAST
-";
-
-pub const PROXY: Process<'_> = Process {
-    cgroup: "/system.slice/docker.service",
-    program: "/usr/sbin/docker-proxy",
-    arguments: "-proto tcp -host-ip :: -host-port 8080 -container-ip 172.17.0.2 -container-port 80",
-    ..DAEMON
-};
-
-/// Gives the process the addresses 172.17.0.2 and fd00::2.
-pub fn connect(node: &Node, pid: u32) {
-    node.write(&format!("proc/{pid}/net/fib_trie"), ROUTES);
-    let address = "fd000000000000000000000000000002 02 40 00 82     eth0\n";
-    node.write(&format!("proc/{pid}/net/if_inet6"), address);
-}
-
-/// Has Docker publish the ports 80 and 443 of a container.
-pub fn publish(node: &Node, number: u32) {
-    let path = format!("host/data/containers/{}/hostconfig.json", id(number));
-    node.write(&path, r#"{"PortBindings": {"80/tcp": [], "443/udp": []}}"#);
-}
 
 #[test]
 fn proxies_of_a_container_are_found_and_impostors_are_not() {

@@ -44,6 +44,13 @@ pub(super) enum Cause {
     Busy,
 }
 
+impl Unclassified {
+    /// Whether another attempt may succeed, so that the container must not be refused.
+    pub fn is_busy(&self) -> bool {
+        self.cause == Cause::Busy
+    }
+}
+
 impl Cause {
     pub(super) fn file(path: &Path, why: impl ToString) -> Self {
         Self::File {

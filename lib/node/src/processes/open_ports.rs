@@ -8,7 +8,10 @@ use dsi_netlink::PortRecord;
 use procfs::net::TcpState;
 use procfs::process::{FDTarget, all_processes};
 
-use super::owners::{TCP, UDP};
+/// The IP protocol number of TCP.
+pub const TCP: u8 = 6;
+/// The IP protocol number of UDP.
+pub const UDP: u8 = 17;
 
 /// For each socket inode, the holder with the lowest PID. PID 1 comes last, because systemd keeps a copy of the sockets
 /// that it passes to services. Blocks.
@@ -29,7 +32,7 @@ pub(crate) fn holders() -> HashMap<u64, u32> {
 }
 
 /// The listening TCP ports and the bound UDP ports of all network namespaces. Blocks.
-pub(super) fn listeners() -> Vec<PortRecord> {
+pub fn listeners() -> Vec<PortRecord> {
     let holders = holders();
     let mut namespaces = HashSet::new();
     let mut sockets = Vec::new();

@@ -19,7 +19,7 @@ pub const CONFIG: &str = "smd.toml";
 pub const DEFAULT_DIRECTORY: &str = "/var/lib/dsi/node";
 
 /// The manager's and the boot guard's state for this boot.
-pub(crate) const RUNTIME: &str = "/run/dsi";
+pub const RUNTIME: &str = "/run/dsi";
 /// Exists once the kernel has had a cluster policy in this boot. A boot policy does not count.
 pub const MARKER: &str = "/run/dsi/policy-in-force";
 

@@ -11,7 +11,7 @@ use super::error::{Cause, Unclassified};
 use super::host::Host;
 use super::monitor::{Kind, Monitor};
 use super::{build, cgroup, containerd, docker, podman};
-use crate::units::unit_of;
+use crate::processes::unit_of;
 
 /// How long containerd may take to describe a container that is starting. The module waits twice as long.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,7 +45,8 @@ pub enum Membership {
 }
 
 #[derive(Debug)]
-pub(super) struct Identifier {
+/// Finds the containers of processes, and caches them.
+pub struct Identifier {
     host: Host,
     cache: Mutex<Cache>,
     calls: AtomicUsize,
@@ -66,6 +67,7 @@ enum Purpose {
 type Identified = Result<Option<Found>, Unclassified>;
 
 impl Identifier {
+    /// An identifier with an empty cache.
     pub fn new(host: Host) -> Self {
         Self {
             host,
@@ -76,6 +78,7 @@ impl Identifier {
         }
     }
 
+    /// The machine that it reads.
     pub fn host(&self) -> &Host {
         &self.host
     }

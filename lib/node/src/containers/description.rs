@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use dsi_engine::Image;
-use dsi_engine::ScId;
 use dsi_engine::container::{self, Placement, Reference, normalise_image};
 use dsi_engine::image::ContainerEntry;
+use dsi_engine::{Image, ScId};
 
 use super::error::{Cause, Unclassified};
 
@@ -61,7 +60,7 @@ pub struct Description {
 
 impl Description {
     /// Whether it is the container that holds a pod's namespaces.
-    pub(crate) fn is_sandbox(&self) -> bool {
+    pub fn is_sandbox(&self) -> bool {
         self.pod.is_some() && self.name.is_empty()
     }
 }
@@ -149,7 +148,7 @@ impl Found {
     }
 
     /// The error for a process of this container that has no zone because it has not called exec.
-    pub(crate) fn without_exec(&self, pid: u32) -> Unclassified {
+    pub fn without_exec(&self, pid: u32) -> Unclassified {
         self.error(Cause::NoExec(pid))
     }
 

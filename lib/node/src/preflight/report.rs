@@ -73,31 +73,19 @@ impl Report {
         }
     }
 
-    pub(super) fn obstacle(
-        &mut self,
-        code: &'static str,
-        message: impl ToString,
-        fix: impl ToString,
-    ) {
+    /// Adds a finding that keeps the machine from being a node.
+    pub fn obstacle(&mut self, code: &'static str, message: impl ToString, fix: impl ToString) {
         self.ready = false;
         self.add(Severity::Obstacle, code, message, fix);
     }
 
-    pub(super) fn warning(
-        &mut self,
-        code: &'static str,
-        message: impl ToString,
-        fix: impl ToString,
-    ) {
+    /// Adds a warning.
+    pub fn warning(&mut self, code: &'static str, message: impl ToString, fix: impl ToString) {
         self.add(Severity::Warning, code, message, fix);
     }
 
-    pub(super) fn unchecked(
-        &mut self,
-        code: &'static str,
-        message: impl ToString,
-        fix: impl ToString,
-    ) {
+    /// Adds a check that could not run.
+    pub fn unchecked(&mut self, code: &'static str, message: impl ToString, fix: impl ToString) {
         self.add(Severity::Unchecked, code, message, fix);
     }
 

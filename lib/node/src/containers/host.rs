@@ -21,7 +21,7 @@ const MAX_STATE_FILE: u64 = 64 << 20;
 pub(super) const MAX_DEPTH: usize = 1024;
 
 /// The file `status` of a process.
-pub(super) struct Status(String);
+pub struct Status(String);
 
 impl Status {
     /// The words of a line, such as `Name:`.
@@ -47,8 +47,10 @@ impl Status {
 
 /// The directories that show the node's processes and cgroups, such as `/proc`.
 #[derive(Clone, Debug)]
-pub(super) struct Host {
+pub struct Host {
+    /// Where procfs is mounted.
     pub proc: PathBuf,
+    /// Where the cgroup hierarchy is mounted.
     pub cgroups: PathBuf,
 }
 
@@ -69,20 +71,21 @@ fn text(path: &Path) -> io::Result<String> {
 }
 
 impl Host {
-    pub fn entry(&self, pid: u32, name: &str) -> PathBuf {
+    pub(super) fn entry(&self, pid: u32, name: &str) -> PathBuf {
         self.proc.join(pid.to_string()).join(name)
     }
 
-    pub fn read(&self, pid: u32, name: &str) -> io::Result<String> {
+    pub(super) fn read(&self, pid: u32, name: &str) -> io::Result<String> {
         text(&self.entry(pid, name))
     }
 
+    /// Reads a process's file `status`.
     pub fn status(&self, pid: u32) -> io::Result<Status> {
         self.read(pid, "status").map(Status)
     }
 
     /// The file name of a process's executable. A process chooses its own name, but not this one.
-    pub fn program(&self, pid: u32) -> io::Result<String> {
+    pub(super) fn program(&self, pid: u32) -> io::Result<String> {
         let program = fs::read_link(self.entry(pid, "exe"))?;
         Ok(program
             .file_name()
@@ -92,21 +95,21 @@ impl Host {
     }
 
     /// The cgroup of a process in the unified hierarchy.
-    pub fn cgroup(&self, pid: u32) -> Option<String> {
+    pub(super) fn cgroup(&self, pid: u32) -> Option<String> {
         let all = self.read(pid, "cgroup").ok()?;
         let unified = all.lines().find_map(|line| line.strip_prefix("0::"));
         Some(unified.unwrap_or("/").to_owned())
     }
 
     /// Whether a link of a process, such as `root` or `ns/pid`, leads elsewhere than that of PID 1.
-    pub fn has_own(&self, pid: u32, link: &str) -> io::Result<bool> {
+    pub(super) fn has_own(&self, pid: u32, link: &str) -> io::Result<bool> {
         let file = |pid| fs::metadata(self.entry(pid, link)).map(|it| (it.dev(), it.ino()));
         Ok(file(pid)? != file(1)?)
     }
 
     /// Whether a process's executable is on none of the process's own mounts, as a container runtime's is until the
     /// container starts.
-    pub fn runs_foreign_program(&self, pid: u32) -> bool {
+    pub(super) fn runs_foreign_program(&self, pid: u32) -> bool {
         let check = || {
             let exe = self.entry(pid, "exe");
             let program = statx(CWD, exe, AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID).ok()?;
@@ -118,7 +121,7 @@ impl Host {
     }
 
     /// Whether a process of runc or crun waits for its container to be started. The start removes the FIFO.
-    pub fn awaits_start(&self, pid: u32) -> bool {
+    pub(super) fn awaits_start(&self, pid: u32) -> bool {
         let descriptors = fs::read_dir(self.entry(pid, "fd")).into_iter().flatten();
         let mut files = descriptors
             .flatten()
@@ -130,23 +133,23 @@ impl Host {
         self.cgroups.join(cgroup.trim_start_matches('/'))
     }
 
-    pub fn has_cgroup(&self, cgroup: &str) -> bool {
+    pub(super) fn has_cgroup(&self, cgroup: &str) -> bool {
         self.cgroup_directory(cgroup).exists()
     }
 
     /// The processes of a cgroup.
-    pub fn all_members(&self, cgroup: &str) -> Vec<u32> {
+    pub(super) fn all_members(&self, cgroup: &str) -> Vec<u32> {
         let list = text(&self.cgroup_directory(cgroup).join("cgroup.procs")).unwrap_or_default();
         list.lines().filter_map(|line| line.parse().ok()).collect()
     }
 
     /// The first few of them.
-    pub fn members(&self, cgroup: &str) -> Vec<u32> {
+    pub(super) fn members(&self, cgroup: &str) -> Vec<u32> {
         self.all_members(cgroup).into_iter().take(8).collect()
     }
 
     /// An engine's state file, if it exists. The path is PID 1's, because smd's unit hides the home directories.
-    pub fn state<T: DeserializeOwned>(&self, path: &Path) -> Result<Option<T>, Cause> {
+    pub(super) fn state<T: DeserializeOwned>(&self, path: &Path) -> Result<Option<T>, Cause> {
         let open = || {
             let flags = OFlags::PATH | OFlags::CLOEXEC;
             let root = rustix::fs::open(self.entry(1, "root"), flags, Mode::empty())?;
@@ -162,7 +165,11 @@ impl Host {
     }
 
     /// A JSON file in the working directory of a process, if it exists.
-    pub fn state_of<T: DeserializeOwned>(&self, pid: u32, name: &str) -> Result<Option<T>, Cause> {
+    pub(super) fn state_of<T: DeserializeOwned>(
+        &self,
+        pid: u32,
+        name: &str,
+    ) -> Result<Option<T>, Cause> {
         let path = self.entry(pid, "cwd").join(name);
         parse(&path, File::open(&path))
     }
