@@ -16,6 +16,7 @@ use std::time::Instant;
 
 use dsi_api::v1::{PodChanges, PodOutcome};
 use ipnet::IpNet;
+use parking_lot::Condvar;
 use tokio::sync::{Mutex, Notify, broadcast, mpsc, oneshot, watch};
 
 pub(crate) use self::keeper::Keeper;
@@ -39,6 +40,8 @@ pub(crate) struct Pods {
     /// Whether a pod has started here, wherever its kubelet keeps its cgroups.
     pub(crate) has_kubelet: AtomicBool,
     outcome: watch::Sender<PodOutcome>,
+    /// Wakes the threads that wait at the gate, after a change of `local` or `outcome`.
+    gate: (parking_lot::Mutex<()>, Condvar),
     deliveries: (mpsc::Sender<Delivery>, Mutex<mpsc::Receiver<Delivery>>),
 }
 
@@ -53,6 +56,7 @@ impl Default for Pods {
             rescan: Notify::new(),
             has_kubelet: AtomicBool::new(false),
             outcome: watch::Sender::default(),
+            gate: Default::default(),
             deliveries: (sender, Mutex::new(receiver)),
         }
     }
@@ -114,6 +118,20 @@ impl Pods {
             local.found.clone_from(&found);
             local.scanned = Some(scanned);
         });
+        self.wake_gate();
+    }
+
+    /// Takes the leader's answer to this node's claims.
+    fn answered(&self, outcome: PodOutcome) {
+        self.outcome.send_replace(outcome);
+        self.wake_gate();
+    }
+
+    fn wake_gate(&self) {
+        let (lock, changed) = &self.gate;
+        // A thread holds the lock from reading the state until it waits, so it misses no change.
+        let _guard = lock.lock();
+        changed.notify_all();
     }
 }
 
@@ -124,6 +142,12 @@ impl Local {
         let all = single.map(IpNet::addr).chain(self.early.iter().copied());
         self.scanned.map(|_| all.collect())
     }
+}
+
+/// The Service ranges that come with these changes.
+fn services(changes: &PodChanges) -> Vec<IpNet> {
+    let all = changes.settings.iter().flat_map(|it| &it.services);
+    all.filter_map(|it| it.parse().ok()).collect()
 }
 
 fn covers(networks: &[IpNet], address: &IpAddr) -> bool {

@@ -1,25 +1,23 @@
-//! Holds the containers of a new pod until the other nodes know its addresses.
+//! Holds the containers of a new pod until the other nodes know its addresses. `machine` decides, and this file waits.
+
+mod machine;
+#[cfg(test)]
+mod tests;
 
 use std::fs::{self, File};
 use std::net::IpAddr;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use std::{io, thread};
 
-use dsi_api::pods::bytes;
-use dsi_api::v1::PodOutcome;
 use ipnet::IpNet;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use tokio::sync::watch;
-use tokio::time::timeout_at;
 
-use super::{Found, Pods, covers};
+use self::machine::{Action, Machine};
+use super::Pods;
 use crate::interfaces::rtnetlink;
-
-/// How long one call waits. The module then asks again.
-const WAIT: Duration = Duration::from_secs(2);
 
 /// Why a pod cannot start yet.
 #[derive(Debug, thiserror::Error)]
@@ -51,23 +49,6 @@ fn addresses_of(pid: u32) -> io::Result<Vec<IpAddr>> {
     read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Blocks until a value meets a condition, or until [`WAIT`] after `asked`. Returns whether it does.
-fn wait<T>(
-    value: &watch::Sender<T>,
-    asked: Instant,
-    holds: impl FnMut(&T) -> bool,
-) -> io::Result<bool> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build()?;
-    let mut value = value.subscribe();
-    Ok(runtime.block_on(async {
-        timeout_at((asked + WAIT).into(), value.wait_for(holds))
-            .await
-            .is_ok()
-    }))
-}
-
 impl Pods {
     /// Notes that a pod's sandbox starts. Holding it would not hold the pod: its runtime reports the start before the exec.
     pub(crate) fn expect(&self) {
@@ -80,38 +61,26 @@ impl Pods {
         if !self.setup.borrow().is_on() {
             return Ok(());
         }
-        let (mut addresses, asked) = (addresses_of(pid)?, Instant::now());
-        let unknown = |addresses: &[IpAddr], outcome: &PodOutcome| {
-            let is_known = |it| covers(mapped, &it) || outcome.ready.contains(&bytes(it));
-            addresses.iter().copied().find(|it| !is_known(*it))
-        };
-        let is_known = unknown(&addresses, &self.outcome.borrow()).is_none();
-        // The Service ranges are loaded with the first scan that knows of the kubelet.
-        if is_known && self.local.borrow().found.has_kubelet {
-            return Ok(());
+        let addresses = addresses_of(pid)?;
+        self.hold(Machine::new(addresses, mapped, Instant::now()))
+    }
+
+    fn hold(&self, mut machine: Machine<'_>) -> Result<(), Unready> {
+        let (lock, changed) = &self.gate;
+        let mut guard = lock.lock();
+        loop {
+            let action = machine.on(&self.local.borrow(), &self.outcome.borrow(), Instant::now());
+            match action {
+                Action::Scan => self.expect(),
+                Action::Claim(addresses) => self
+                    .local
+                    .send_modify(|local| local.early.extend(addresses)),
+                Action::Wait(deadline) => {
+                    changed.wait_until(&mut guard, deadline);
+                }
+                Action::Admit => return Ok(()),
+                Action::Refuse(why) => return Err(why),
+            }
         }
-        self.expect();
-        if !wait(&self.local, asked, |it| it.scanned >= Some(asked))? {
-            return Err(Unready::Scan);
-        }
-        let mut unrouted = None;
-        self.local.send_modify(|local| {
-            let Found {
-                routes, private, ..
-            } = &local.found;
-            // A pod may have further interfaces, which DSI treats as it does any other machine's.
-            let is_here = |it| covers(routes, it) || covers(private, it) || covers(mapped, it);
-            unrouted = addresses
-                .first()
-                .copied()
-                .filter(|_| !addresses.iter().any(is_here));
-            addresses.retain(|it| covers(routes, it) && !covers(mapped, it));
-            let is_on_bridge = |it: &&IpAddr| !routes.contains(&(**it).into());
-            local.early.extend(addresses.iter().filter(is_on_bridge));
-        });
-        unrouted.map_or(Ok(()), |it| Err(Unready::Unrouted(it)))?;
-        wait(&self.outcome, asked, |it| unknown(&addresses, it).is_none())?;
-        unknown(&addresses, &self.outcome.borrow())
-            .map_or(Ok(()), |it| Err(Unready::Unconfirmed(it)))
     }
 }

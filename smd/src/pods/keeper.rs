@@ -1,5 +1,11 @@
-//! The service that puts the leader's changes of pods' addresses into force, and keeps them on disk.
+//! The service that puts the leader's changes of pods' addresses into force, and keeps them on disk. `machine` decides,
+//! and this file does the I/O.
 
+mod machine;
+#[cfg(test)]
+mod tests;
+
+use std::error::Error;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,15 +13,15 @@ use std::time::Duration;
 
 use dsi_api::v1::{KubernetesSettings, PodChanges};
 use dsi_engine::network::MAX_CLUSTER_PODS;
-use dsi_netlink::Netlink;
+use dsi_netlink::{Netlink, NetlinkError};
 use dsi_storage::files;
 use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::{Batch, Pods};
-use crate::peers::Peers;
+use self::machine::{Action, Event, Load, Machine};
+use super::{Batch, Pods, services};
 use crate::service_link::ServiceLink;
 
 /// The table in the node's directory, as a `PodChanges`.
@@ -30,14 +36,6 @@ pub(crate) struct Keeper {
     link: ServiceLink,
     /// Whether this machine's module is the node's.
     is_local: bool,
-    /// Tells the module's addresses from those that an earlier manager has left there.
-    stamp: u32,
-    /// The module that has the whole table.
-    loaded: Option<u64>,
-    /// Whether those of an earlier manager are still there. They may be newer than the file, so they stay until a leader answers.
-    must_prune: bool,
-    is_saved: bool,
-    failure: String,
 }
 
 impl Keeper {
@@ -49,180 +47,157 @@ impl Keeper {
         is_local: bool,
     ) -> Self {
         let file = directory.join(FILE);
-        let saved = files::read(&file, 32 * MAX_CLUSTER_PODS as u64);
-        if !saved.as_ref().is_err_and(files::FileError::is_not_found) {
-            let saved = saved.map_err(|it| it.to_string());
-            match saved.and_then(|it| PodChanges::decode(&*it).map_err(|it| it.to_string())) {
-                Ok(all) => {
-                    pods.table.send_modify(|table| drop(table.apply(&all)));
-                    pods.setup
-                        .send_modify(|it| (it.services, it.is_listed) = (services(&all), true));
-                    // The containers of running pods must start without a server.
-                    let own = all.addresses.into_iter().filter(|it| it.snid == snid);
-                    pods.outcome
-                        .send_modify(|it| it.ready = own.map(|it| it.address).collect());
-                }
-                Err(error) => tracing::error!(
-                    error,
-                    "cannot read {FILE}; pods are unknown until a server answers"
-                ),
-            }
+        if let Err(error) = restore(&pods, snid, &file) {
+            tracing::error!(%error, "cannot read {FILE}; pods are unknown until a server answers");
         }
         Self {
             pods,
             file,
             link,
             is_local,
-            stamp: fastrand::u32(..),
-            loaded: None,
-            must_prune: true,
-            is_saved: true,
-            failure: String::new(),
         }
     }
 
-    pub(crate) async fn run(mut self) {
-        let pods = self.pods.clone();
-        let (mut deliveries, mut outcome) =
-            (pods.deliveries.1.lock().await, pods.outcome.subscribe());
-        let (mut pauses, mut peers, mut saving) = (interval(PAUSE), None, JoinSet::new());
+    pub(crate) async fn run(self) {
+        let setup = self.pods.setup.borrow().clone();
+        let mut driver = Driver {
+            keeper: self,
+            machine: Machine::new(setup, fastrand::u64(..)),
+            saving: JoinSet::new(),
+        };
+        driver.run().await;
+    }
+
+    fn module(&self) -> Option<u64> {
+        self.link.state.borrow().module.filter(|_| self.is_local)
+    }
+
+    fn node_event(&self) -> Event {
+        let peers = self.link.state.borrow().peers.clone();
+        let module = self.module();
+        Event::Node { peers, module }
+    }
+}
+
+/// One run of the keeper. Dropping it saves a changed table.
+struct Driver {
+    keeper: Keeper,
+    machine: Machine,
+    saving: JoinSet<bool>,
+}
+
+impl Driver {
+    async fn run(&mut self) {
+        let pods = self.keeper.pods.clone();
+        let mut deliveries = pods.deliveries.1.lock().await;
+        let mut outcome = pods.outcome.subscribe();
+        let mut pauses = interval(PAUSE);
         pauses.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let is_idle = self.is_saved && self.failure.is_empty();
             tokio::select! {
                 Some((changes, done)) = deliveries.recv() => {
-                    let services = services(&changes);
-                    // A module that is known to be empty needs no command.
-                    self.must_prune &= !services.is_empty() || pods.setup.borrow().is_on();
-                    self.change(&changes, true).await;
-                    if pods.setup.borrow().services != services {
-                        pods.setup.send_modify(|it| {
-                            it.is_listed &= !services.is_empty();
-                            it.services = services;
-                        });
-                        self.is_saved = false;
-                    }
+                    let module = self.keeper.module();
+                    self.take(Event::Changes { changes, module }).await;
                     // The connection may have ended.
                     let _ = done.send(());
                 }
                 Ok(()) = outcome.changed() => {
                     let has_refusals = !outcome.borrow().refused.is_empty();
-                    pods.setup.send_if_modified(|it| {
-                        let before = it.clone();
-                        (it.is_listed, it.has_refusals) = (it.is_on(), has_refusals);
-                        *it != before
-                    });
+                    self.take(Event::Answered { has_refusals }).await;
                 }
-                Ok(()) = self.link.state.changed() => self.follow_nodes(&mut peers).await,
-                _ = pauses.tick(), if !is_idle || peers.is_none() => {
-                    self.follow_nodes(&mut peers).await;
-                    if saving.is_empty() && !std::mem::replace(&mut self.is_saved, true) {
-                        let (pods, file) = (pods.clone(), self.file.clone());
-                        saving.spawn_blocking(move || save(&pods, &file));
+                Ok(()) = self.keeper.link.state.changed() => self.take(self.keeper.node_event()).await,
+                _ = pauses.tick(), if !self.machine.is_idle() => {
+                    self.take(self.keeper.node_event()).await;
+                    if self.saving.is_empty() {
+                        self.take(Event::SaveDue).await;
                     }
                 }
-                Some(saved) = saving.join_next() => self.is_saved &= saved.unwrap_or(false),
+                Some(saved) = self.saving.join_next() => {
+                    self.take(Event::Saved { is_current: saved.unwrap_or(false) }).await;
+                }
             }
-            self.show_error();
+            let error = self.machine.error(&outcome.borrow());
+            self.keeper.link.server.set_error(error.unwrap_or_default());
         }
     }
 
-    /// Forgets the pods of the nodes that have left the map, because their SnIDs may be reused, and fills a new module.
-    async fn follow_nodes(&mut self, known: &mut Option<Arc<Peers>>) {
-        let peers = self.link.state.borrow().peers.clone();
-        let mut changes = PodChanges::default();
-        changes.settings = Some(KubernetesSettings::default());
-        if let Some((old, new)) = known.as_ref().zip(peers.as_ref())
-            && self.pods.setup.borrow().is_on()
-        {
-            let gone = (old.map.nodes.keys()).filter(|it| !new.map.nodes.contains_key(*it));
-            changes.cleared.extend(gone);
-        }
-        *known = peers;
-        self.change(&changes, false).await;
-    }
-
-    async fn change(&mut self, changes: &PodChanges, is_from_leader: bool) {
-        let mut changed = Vec::new();
-        self.pods
-            .table
-            .send_modify(|it| changed = it.apply(changes));
-        let addresses = Vec::from_iter(changed.iter().map(|it| it.0));
-        self.load(changed, is_from_leader && self.must_prune).await;
-        if !addresses.is_empty() {
-            self.is_saved = false;
-            let (_done, dropped) = oneshot::channel();
-            // Without a receiver, the batch is dropped at once.
-            drop(self.pods.batches.send(Arc::new(Batch { addresses, _done })));
-            if timeout(PAUSE, dropped).await.is_err() {
-                tracing::warn!("the tunnel or the perimeter is slow to take new addresses of pods");
+    async fn take(&mut self, event: Event) {
+        let mut events = vec![event];
+        while let Some(event) = events.pop() {
+            let mut actions = Vec::new();
+            let table = &self.keeper.pods.table;
+            table.send_modify(|table| actions = self.machine.on(event, table));
+            for action in actions {
+                events.extend(self.act(action).await);
             }
         }
     }
 
-    /// Gives the module these changes, after the whole table if it lacks that.
-    async fn load(&mut self, mut entries: Vec<(IpAddr, u16)>, prunes: bool) {
-        let module = self.link.state.borrow().module.filter(|_| self.is_local);
-        let is_new = self.loaded.take() != module;
-        if module.is_none() {
-            // It may only be out of reach, and still have these addresses.
-            if !entries.is_empty() {
-                self.start_over();
+    /// Executes an action, and returns the event that results immediately, if any.
+    async fn act(&mut self, action: Action) -> Option<Event> {
+        let pods = self.keeper.pods.clone();
+        match action {
+            Action::Load(load) => {
+                let loaded = match spawn_blocking(move || set_addresses(&load)).await {
+                    Ok(loaded) => loaded
+                        .map_err(|error| format!("cannot load the addresses of pods: {error}")),
+                    Err(error) => Err(error.to_string()),
+                };
+                return Some(Event::Loaded(loaded));
             }
-            return;
-        }
-        if is_new {
-            entries.extend(self.pods.table.borrow().entries());
-        }
-        if entries.is_empty() && !prunes {
-            self.loaded = module;
-            return self.failure.clear();
-        }
-        let stamp = self.stamp;
-        let load = spawn_blocking(move || {
-            let mut netlink = Netlink::open()?;
-            netlink.pods_set(&entries, stamp)?;
-            prunes.then(|| netlink.pods_prune(stamp)).transpose()
-        });
-        self.failure = match load.await {
-            Ok(Ok(_)) => {
-                self.must_prune &= !prunes;
-                self.loaded = module;
-                return self.failure.clear();
+            Action::Announce(addresses) => announce(&pods, addresses).await,
+            Action::Publish(setup) => drop(pods.setup.send_replace(setup)),
+            Action::Save => {
+                let file = self.keeper.file.clone();
+                self.saving.spawn_blocking(move || save(&pods, &file));
             }
-            Ok(Err(error)) => format!("cannot load the addresses of pods: {error}"),
-            Err(error) => error.to_string(),
-        };
-        self.start_over();
-    }
-
-    /// Makes the next loads replace everything, because a removal may be lost.
-    fn start_over(&mut self) {
-        (self.stamp, self.must_prune) = (fastrand::u32(..), true);
-    }
-
-    fn show_error(&self) {
-        let (is_on, outcome) = (self.pods.setup.borrow().is_on(), self.pods.outcome.borrow());
-        let refusal = outcome
-            .refused
-            .iter()
-            .min()
-            .filter(|_| is_on && self.failure.is_empty());
-        self.link.server.set_error(match refusal {
-            Some((address, why)) => {
-                format!("the pod with the address {address} is unknown to other nodes: {why}")
-            }
-            None => self.failure.clone(),
-        });
+        }
+        None
     }
 }
 
-impl Drop for Keeper {
+impl Drop for Driver {
     fn drop(&mut self) {
-        if !self.is_saved {
-            save(&self.pods, &self.file);
+        if !self.machine.is_saved() {
+            save(&self.keeper.pods, &self.keeper.file);
         }
     }
+}
+
+fn set_addresses(load: &Load) -> Result<(), NetlinkError> {
+    let mut module = Netlink::open()?;
+    module.pods_set(&load.entries, load.stamp)?;
+    if load.prunes {
+        module.pods_prune(load.stamp)?;
+    }
+    Ok(())
+}
+
+async fn announce(pods: &Pods, addresses: Vec<IpAddr>) {
+    let (_done, dropped) = oneshot::channel();
+    // Without a receiver, the batch is dropped at once.
+    drop(pods.batches.send(Arc::new(Batch { addresses, _done })));
+    if timeout(PAUSE, dropped).await.is_err() {
+        tracing::warn!("the tunnel or the perimeter is slow to take new addresses of pods");
+    }
+}
+
+/// Reads the file, if there is one. `snid` is this node's.
+fn restore(pods: &Pods, snid: u32, file: &Path) -> Result<(), Box<dyn Error>> {
+    let saved = match files::read(file, 32 * MAX_CLUSTER_PODS as u64) {
+        Err(error) if error.is_not_found() => return Ok(()),
+        other => PodChanges::decode(&*other?)?,
+    };
+    pods.table.send_modify(|table| drop(table.apply(&saved)));
+    pods.setup.send_modify(|setup| {
+        setup.services = services(&saved);
+        setup.is_listed = true;
+    });
+    // The containers of running pods must start without a server.
+    let own = saved.addresses.into_iter().filter(|pod| pod.snid == snid);
+    pods.outcome
+        .send_modify(|outcome| outcome.ready = own.map(|pod| pod.address).collect());
+    Ok(())
 }
 
 /// Returns whether the file is current.
@@ -237,9 +212,4 @@ fn save(pods: &Pods, file: &Path) -> bool {
     let warn =
         |error: &files::FileError| tracing::warn!(%error, "cannot save the addresses of pods");
     saved.inspect_err(warn).is_ok()
-}
-
-fn services(changes: &PodChanges) -> Vec<ipnet::IpNet> {
-    let all = changes.settings.iter().flat_map(|it| &it.services);
-    all.filter_map(|it| it.parse().ok()).collect()
 }
