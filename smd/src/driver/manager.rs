@@ -251,7 +251,6 @@ impl Manager {
         let watcher = Watcher {
             node: identity.node.clone(),
             settings: address_settings.subscribe(),
-            access: self.access.clone(),
             link: links.link("addresses"),
             private_networks: links.private_networks.clone(),
             changes,

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use dsi_api::v1::{AddressReport, from_manager};
 use dsi_engine::network::MAX_PRIVATE;
+use dsi_netlink::Netlink;
 use dsi_node::config::AddressSettings;
 use dsi_node::files::NodeDescription;
 use ipnet::IpNet;
@@ -24,7 +25,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::classify::Inventory;
 use super::rtnetlink::{self, Changes};
-use crate::kernel::KernelAccess;
 use crate::pods::{Found, Pods, Setup};
 use crate::service_link::{LinkEvent, ServiceLink};
 
@@ -52,7 +52,6 @@ pub(crate) struct AddressChange {
 pub(crate) struct Watcher {
     pub node: NodeDescription,
     pub settings: watch::Receiver<AddressSettings>,
-    pub access: Arc<dyn KernelAccess>,
     pub link: ServiceLink,
     pub private_networks: watch::Sender<Vec<IpNet>>,
     pub changes: mpsc::Sender<AddressChange>,
@@ -192,8 +191,8 @@ impl Watcher {
         let mut networks = private.clone();
         networks.sort_by_key(|it| Reverse(it.max_prefix_len() - it.prefix_len()));
         networks.truncate(MAX_PRIVATE);
-        let access = self.access.clone();
-        let result = spawn_blocking(move || access.open()?.set_private_networks(&networks)).await?;
+        let result =
+            spawn_blocking(move || Netlink::open()?.private_networks_set(&networks)).await?;
         let (text, is_done) = match result {
             Ok(()) if private.len() > MAX_PRIVATE => (
                 format!(

@@ -53,8 +53,6 @@ pub trait Kernel: Send {
         networks: &[IpNet],
         unlisted: &[IpAddr],
     ) -> Result<(), NetlinkError>;
-    /// Replaces this node's private networks.
-    fn set_private_networks(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError>;
     /// Replaces the addresses and networks of quarantined and removed nodes.
     fn set_blocked(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError>;
     /// Sets the option number of labels, and whether only verified nodes get labels while no policy is enforced.
@@ -211,10 +209,6 @@ impl Kernel for Netlink {
         unlisted: &[IpAddr],
     ) -> Result<(), NetlinkError> {
         self.networks_set(snid, networks, unlisted)
-    }
-
-    fn set_private_networks(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
-        self.private_networks_set(networks)
     }
 
     fn set_blocked(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {

@@ -95,10 +95,6 @@ impl Kernel for Module {
         unreachable!()
     }
 
-    fn set_private_networks(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
-        unreachable!()
-    }
-
     fn peer_scid(&mut self, _: std::os::fd::BorrowedFd<'_>) -> Result<u32, NetlinkError> {
         unreachable!()
     }

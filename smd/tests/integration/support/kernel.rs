@@ -452,10 +452,6 @@ impl Kernel for Handle {
         Ok(())
     }
 
-    fn set_private_networks(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
-        Ok(())
-    }
-
     fn set_blocked(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
         Ok(())
     }
