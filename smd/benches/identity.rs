@@ -21,7 +21,7 @@ use dsi_testing::{Cluster, until};
 use prost::Message as _;
 use serde_json::{Value, json};
 use smd::driver::Manager;
-use smd::time::Timing;
+use smd::runtime::time::Timing;
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};

@@ -11,38 +11,19 @@
 
 #![forbid(unsafe_code)]
 
-pub mod audit;
-pub mod autojoin;
-pub mod boot;
-pub mod boot_guard;
-pub mod cluster;
-pub mod containers;
-mod distribution;
 pub mod driver;
-mod file_label;
-mod hosts;
-pub mod identity;
-pub mod inspection;
-mod interfaces;
 pub mod kernel;
-pub mod leave;
 pub mod machine;
-mod mesh;
-pub mod metrics;
-mod nft;
+pub mod membership;
+mod network;
+pub mod observe;
 pub mod peers;
-mod perimeter;
-mod pods;
 pub mod preflight;
-mod recent;
-pub mod scan;
-pub mod service_link;
+pub mod runtime;
 pub mod store;
-pub mod supervisor;
-mod systemctl;
-pub mod time;
-mod units;
-pub mod workload;
+mod system;
+pub mod zone_identity;
+pub mod zones;
 
 // Using `dsi-testing` would link the server into the unit tests.
 #[cfg(test)]

@@ -35,13 +35,13 @@ use dsi_node::files::Identity;
 
 pub use self::events::{Action, Event};
 use self::lease::Lease;
-use crate::audit::{Ends, Queue};
+use crate::observe::audit::{Ends, Queue};
 use crate::peers::{Editor, Peers, StoredPeers, Taken};
-use crate::scan::ScanTarget;
+use crate::runtime::time::{Now, Timing};
 use crate::store::Stored;
 use crate::store::pending::{PendingWrites, StateFile};
 use crate::store::rollback::PendingRollback;
-use crate::time::{Now, Timing};
+use crate::zones::scan::ScanTarget;
 
 enum Module {
     /// The module has not been set up yet, or cannot be reached.

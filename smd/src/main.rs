@@ -15,15 +15,16 @@ use dsi_enrolment::attestation;
 use dsi_node::config::{Config, DEFAULT_DIRECTORY, MARKER};
 use dsi_storage::{files, secrets};
 use dsi_transport::resolve;
-use smd::boot::{self, TrustedBoot};
 use smd::driver::Manager;
-use smd::identity::join::{JoinOptions, PoolOptions, join_with};
-use smd::identity::{secondary, token_file, tpm};
 use smd::kernel::RunningKernel;
-use smd::leave::{ManagerLock, leave, reset};
+use smd::membership::boot::{self, TrustedBoot};
+use smd::membership::identity::join::{JoinOptions, PoolOptions, join_with};
+use smd::membership::identity::{secondary, token_file, tpm};
+use smd::membership::leave::{ManagerLock, leave, reset};
+use smd::membership::{autojoin, boot_guard};
+use smd::preflight;
+use smd::runtime::time::Timing;
 use smd::store::directory::Directory;
-use smd::time::Timing;
-use smd::{autojoin, boot_guard, preflight};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The DSI security manager. It runs on every node and connects the kernel module to the servers.
@@ -482,11 +483,11 @@ mod tests {
             ),
         ];
         let sources = [
-            include_str!("metrics.rs"),
-            include_str!("metrics/containers.rs"),
-            include_str!("metrics/hosts.rs"),
-            include_str!("metrics/mesh.rs"),
-            include_str!("metrics/identity.rs"),
+            include_str!("runtime/metrics.rs"),
+            include_str!("runtime/metrics/containers.rs"),
+            include_str!("runtime/metrics/hosts.rs"),
+            include_str!("runtime/metrics/mesh.rs"),
+            include_str!("runtime/metrics/identity.rs"),
         ];
         // A module's comment is valid only at the start of a file.
         let metrics = dsi_reference::metrics(&sources.concat().replace("//!", "//"), "dsi_smd");

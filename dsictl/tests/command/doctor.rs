@@ -6,10 +6,8 @@ use std::fs;
 use dsi_api::v1::{self, from_manager::Body};
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_testing::{Cluster, reserve};
-use smd::{
-    identity::join::{JoinOptions, join},
-    store::directory::Directory,
-};
+use smd::membership::identity::join::{JoinOptions, join};
+use smd::store::directory::Directory;
 
 use crate::common::{
     ClusterExt as _, Run, dsictl, example,

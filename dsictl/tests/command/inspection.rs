@@ -22,8 +22,8 @@ use dsi_node::inspection::Inspect;
 use dsi_testing::block_until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use smd::identity::join::{JoinOptions, join};
 use smd::kernel::{Events, Kernel, KernelAccess};
+use smd::membership::identity::join::{JoinOptions, join};
 use smd::store::directory::Directory;
 use tokio_util::sync::CancellationToken;
 
@@ -81,7 +81,7 @@ fn node(world: &World, name: &str, snid: u8) -> FakeInspection {
         let directory = Directory::new(&config.directory);
         join(&directory, &token, &options).await.unwrap();
         let access = Arc::new(Access(module.clone()));
-        let timing = smd::time::Timing::default();
+        let timing = smd::runtime::time::Timing::default();
         smd::driver::Manager::build(&config, access, timing).await
     });
     let run = manager.unwrap().run(CancellationToken::new(), || {});

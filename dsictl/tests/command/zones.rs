@@ -8,10 +8,8 @@ use dsi_api::v1::{
 };
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_testing::block_until;
-use smd::{
-    identity::join::{JoinOptions, join},
-    store::directory::Directory,
-};
+use smd::membership::identity::join::{JoinOptions, join};
+use smd::store::directory::Directory;
 
 use crate::common::{
     Run, command,

@@ -7,9 +7,9 @@ use dsi_storage::files::FileError;
 use tokio::task::JoinSet;
 
 use super::event_loop::Driver;
-use crate::cluster::connection::Connection;
-use crate::cluster::relay;
 use crate::machine::{Action, Event};
+use crate::membership::cluster::connection::Connection;
+use crate::membership::cluster::relay;
 use crate::store::Stored;
 use crate::store::pending::StateFile;
 use crate::store::selectors::Selector;

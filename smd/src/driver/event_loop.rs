@@ -16,24 +16,24 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::services::update_workload;
-use crate::audit::{Collector, Limits, Listener};
-use crate::boot::TrustedBoot;
-use crate::cluster::connection::{Connection, ConnectionEvent};
-use crate::cluster::gossip::{Gossip, GossipState};
-use crate::cluster::relay::RelayState;
-use crate::hosts::Reported;
-use crate::inspection::Inspector;
-use crate::interfaces::AddressChange;
 use crate::kernel::thread::KernelThread;
 use crate::machine::{Event, Machine};
-use crate::metrics::Metrics;
-use crate::pods::Pods;
-use crate::scan::Scanner;
-use crate::service_link::ServiceLinks;
+use crate::membership::boot::TrustedBoot;
+use crate::membership::cluster::connection::{Connection, ConnectionEvent};
+use crate::membership::cluster::gossip::{Gossip, GossipState};
+use crate::membership::cluster::relay::RelayState;
+use crate::network::hosts::Reported;
+use crate::network::interfaces::AddressChange;
+use crate::network::pods::Pods;
+use crate::observe::audit::{Collector, Limits, Listener};
+use crate::observe::inspection::Inspector;
+use crate::runtime::metrics::Metrics;
+use crate::runtime::service_link::ServiceLinks;
+use crate::runtime::supervisor::{Service, ServiceHandle};
+use crate::runtime::time::MonotonicClock;
 use crate::store::directory::Directory;
-use crate::supervisor::{Service, ServiceHandle};
-use crate::time::MonotonicClock;
-use crate::workload::Workload;
+use crate::zone_identity::Workload;
+use crate::zones::scan::Scanner;
 
 /// The state machine, and everything that it gets events from or acts on.
 pub(super) struct Driver<F> {

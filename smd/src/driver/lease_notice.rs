@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::metrics::Metrics;
+use crate::runtime::metrics::Metrics;
 use crate::store::directory::Directory;
 
 /// The notice is renewed if it is wrong by more than this many seconds.

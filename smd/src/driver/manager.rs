@@ -14,25 +14,25 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
-use crate::audit::{Collector, Limits, Listener};
-use crate::boot::TrustedBoot;
-use crate::cluster::gossip::Gossip;
-use crate::hosts::Hosts;
-use crate::identity::renewal::Renewal;
-use crate::inspection::Inspector;
-use crate::interfaces::Watcher;
 use crate::kernel::operations::Executor;
 use crate::kernel::thread::KernelThread;
 use crate::kernel::{KernelAccess, key_requests};
 use crate::machine::Machine;
-use crate::metrics::Metrics;
-use crate::pods::{Keeper, Pods};
-use crate::scan::Scanner;
-use crate::service_link::ServiceLinks;
+use crate::membership::boot::TrustedBoot;
+use crate::membership::cluster::gossip::Gossip;
+use crate::membership::identity::renewal::Renewal;
+use crate::network::hosts::Hosts;
+use crate::network::interfaces::Watcher;
+use crate::network::pods::{Keeper, Pods};
+use crate::observe::audit::{Collector, Limits, Listener};
+use crate::observe::inspection::Inspector;
+use crate::runtime::metrics::Metrics;
+use crate::runtime::service_link::ServiceLinks;
+use crate::runtime::supervisor::{Service, ServiceHandle};
+use crate::runtime::time::{Clock, MonotonicClock, Now, Timing};
 use crate::store::directory::Directory;
-use crate::supervisor::{Service, ServiceHandle};
-use crate::time::{Clock, MonotonicClock, Now, Timing};
-use crate::workload::{Dependencies, Workload};
+use crate::zone_identity::{Dependencies, Workload};
+use crate::zones::scan::Scanner;
 
 /// Why a manager could not start.
 #[derive(Debug, thiserror::Error)]
@@ -102,14 +102,14 @@ impl Manager {
         Self { monotonic, ..self }
     }
 
-    /// Makes the manager create this file once the kernel has a policy; see [`crate::boot_guard`].
+    /// Makes the manager create this file once the kernel has a policy; see [`crate::membership::boot_guard`].
     pub fn with_marker(self, marker: &Path) -> Self {
         let marker = Some(marker.to_owned());
         Self { marker, ..self }
     }
 
     /// Makes the manager continue a trusted boot, and record the stored policy's version in the TPM; see
-    /// [`crate::boot`].
+    /// [`crate::membership::boot`].
     pub fn with_boot(self, boot: TrustedBoot) -> Self {
         let boot = Some(boot);
         Self { boot, ..self }
@@ -191,7 +191,7 @@ impl Manager {
         let open = Box::new(move || access.processes());
         let access = self.access.clone();
         let lapses = Box::new(move || access.lapses());
-        let unselected = Arc::<crate::containers::Unselected>::default();
+        let unselected = Arc::<crate::zones::containers::Unselected>::default();
         let scanner = Scanner::start(
             open,
             lapses,
@@ -209,7 +209,7 @@ impl Manager {
             self.access.is_local(),
         );
         if self.access.is_local() {
-            crate::containers::start(
+            crate::zones::containers::start(
                 snid,
                 links.link("containers"),
                 unselected,

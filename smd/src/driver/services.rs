@@ -6,15 +6,15 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
-use crate::boot::Follower;
-use crate::cluster::gossip::Gossip;
-use crate::cluster::relay::{Relay, RelayState};
 use crate::machine::{Event, Machine};
-use crate::mesh::Mesh;
-use crate::perimeter::{self, Perimeter};
-use crate::service_link::NodeState;
-use crate::supervisor::{Service, ServiceHandle};
-use crate::workload::{Conditions, Workload};
+use crate::membership::boot::Follower;
+use crate::membership::cluster::gossip::Gossip;
+use crate::membership::cluster::relay::{Relay, RelayState};
+use crate::network::mesh::Mesh;
+use crate::network::perimeter::{self, Perimeter};
+use crate::runtime::service_link::NodeState;
+use crate::runtime::supervisor::{Service, ServiceHandle};
+use crate::zone_identity::{Conditions, Workload};
 
 impl<F: FnOnce()> Driver<F> {
     pub(super) fn start_gossip(&mut self) {

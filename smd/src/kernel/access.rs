@@ -12,7 +12,7 @@ use dsi_netlink::{
 use dsi_node::inspection::Inspect;
 use ipnet::IpNet;
 
-use crate::scan::{ProcFs, Processes};
+use crate::zones::scan::{ProcFs, Processes};
 
 /// An open connection to the module. Calls block.
 pub trait Kernel: Send {

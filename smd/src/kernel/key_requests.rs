@@ -6,8 +6,8 @@ use std::{io, thread};
 use dsi_api::v1::{Contacts, from_manager};
 use dsi_netlink::{KeyRequests, NetlinkError};
 
-use crate::service_link::ServiceLink;
-use crate::supervisor::{self, Service};
+use crate::runtime::service_link::ServiceLink;
+use crate::runtime::supervisor::{self, Service};
 
 /// How often the thread checks for a new module, or tries to subscribe.
 const POLL: Duration = Duration::from_millis(250);

@@ -14,10 +14,10 @@ use dsi_node::files::Identity;
 
 use super::access::{Kernel, KernelAccess, check_release};
 use super::node_map::LoadedMap;
-use crate::hosts::Hosts;
+use crate::network::hosts::Hosts;
 use crate::peers::{Peers, Taken};
 use crate::preflight;
-use crate::service_link::ServerLink;
+use crate::runtime::service_link::ServerLink;
 
 /// An operation that the kernel thread runs on the module.
 #[derive(Clone, Debug)]

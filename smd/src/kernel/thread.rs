@@ -1,12 +1,11 @@
 //! The thread that runs kernel operations, because netlink calls block.
 
-use std::io;
-use std::thread;
+use std::{io, thread};
 
 use tokio::sync::mpsc;
 
 use crate::kernel::operations::{Executor, Operation, Outcome};
-use crate::supervisor::Service;
+use crate::runtime::supervisor::Service;
 
 /// The thread that talks to the kernel, one operation after the other.
 pub struct KernelThread {

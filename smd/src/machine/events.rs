@@ -6,13 +6,13 @@ use dsi_api::v1::{self, ToManager};
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_netlink::Notice;
 
-use crate::audit::Collected;
 use crate::kernel::operations::{Operation, Outcome};
+use crate::observe::audit::Collected;
 use crate::peers::StoredPeers;
-use crate::scan::Scanned;
 use crate::store::Stored;
 use crate::store::pending::StateFile;
 use crate::store::rollback::StoredRollback;
+use crate::zones::scan::Scanned;
 
 /// An input of the state machine.
 #[derive(Debug)]

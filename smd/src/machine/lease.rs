@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::time::Now;
+use crate::runtime::time::Now;
 
 /// The remaining time of the lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

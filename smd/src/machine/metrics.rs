@@ -3,7 +3,7 @@
 use dsi_netlink::Status;
 
 use super::{Machine, is_enforcing};
-use crate::metrics::{KernelCounter, Metrics};
+use crate::runtime::metrics::{KernelCounter, Metrics};
 
 impl Metrics {
     /// Updates the metrics from the state machine.

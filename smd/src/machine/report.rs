@@ -4,9 +4,9 @@ use dsi_api::v1;
 use dsi_netlink::Notice;
 
 use super::{Errors, Machine};
-use crate::audit::{self, Collected, Ends};
+use crate::observe::audit::{self, Collected, Ends};
 use crate::peers::Taken;
-use crate::scan::Scanned;
+use crate::zones::scan::Scanned;
 
 impl Machine {
     /// The node's current state, as it is reported to a server.

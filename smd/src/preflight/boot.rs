@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 
 use dsi_node::preflight::{Host, Report};
 
-use crate::distribution::Family;
+use crate::system::distribution::Family;
 
 pub(super) fn check(host: &Host<'_>, report: &mut Report) {
     if host.has("etc/dsi/boot") && !host.has("run/dsi/boot") {

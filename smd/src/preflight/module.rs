@@ -4,7 +4,7 @@ use std::process::Command;
 
 use dsi_node::preflight::{Host, Report};
 
-use crate::distribution::Family;
+use crate::system::distribution::Family;
 
 fn enrol_dkms_key(host: &Host<'_>) -> String {
     let certificate = Family::of(host.root()).dkms_certificate();

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use dsi_node::preflight::{Host, Report};
 
 use super::config::KernelConfig;
-use crate::mesh::vrf;
+use crate::network::mesh::vrf;
 
 const MODPROBE_DIRECTORIES: [&str; 3] = ["etc/modprobe.d", "run/modprobe.d", "lib/modprobe.d"];
 

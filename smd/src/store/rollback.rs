@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use dsi_api::v1::PolicyBundle;
 use dsi_bundle::policy::{MAX_CONFIRM, VerifiedPolicy};
 
-use crate::time::Now;
+use crate::runtime::time::Now;
 
 /// A [`PendingRollback`] as it is stored on disk.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -10,8 +10,8 @@ use dsi_enrolment::attestation::{AttestationError, Challenge, Tpm};
 use dsi_enrolment::token::{JoinToken, TokenSecret};
 use dsi_node::files::NodeDescription;
 use dsi_testing::{Cluster, until};
-use smd::identity::join::{JoinError, JoinOptions, join};
-use smd::identity::tpm;
+use smd::membership::identity::join::{JoinError, JoinOptions, join};
+use smd::membership::identity::tpm;
 use smd::store::directory::Directory;
 use tempfile::TempDir;
 use tonic::{Code, Status};
@@ -372,7 +372,7 @@ async fn join_killed_at_any_point_is_resumed_by_the_same_command() {
                 assert!(second.status.success(), "{call} {nth}: {second:?}");
             }
             let credentials = Directory::new(&cluster.node_directory(&name)).credentials();
-            smd::identity::renewal::take_up(&token.servers, &credentials.unwrap())
+            smd::membership::identity::renewal::take_up(&token.servers, &credentials.unwrap())
                 .await
                 .unwrap();
             // In the second attempt, the attacker claims to resume a join.

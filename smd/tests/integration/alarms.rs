@@ -141,11 +141,11 @@ const DASHBOARD: &str = include_str!("../../../monitoring/dashboard.json");
 #[test]
 fn rules_and_dashboard_name_only_metrics_that_exist() {
     let manager = [
-        include_str!("../../src/metrics.rs"),
-        include_str!("../../src/metrics/containers.rs"),
-        include_str!("../../src/metrics/hosts.rs"),
-        include_str!("../../src/metrics/mesh.rs"),
-        include_str!("../../src/metrics/identity.rs"),
+        include_str!("../../src/runtime/metrics.rs"),
+        include_str!("../../src/runtime/metrics/containers.rs"),
+        include_str!("../../src/runtime/metrics/hosts.rs"),
+        include_str!("../../src/runtime/metrics/mesh.rs"),
+        include_str!("../../src/runtime/metrics/identity.rs"),
     ];
     let reference = [
         dsi_reference::metrics(include_str!("../../../ssd/src/metrics.rs"), "dsi_ssd"),

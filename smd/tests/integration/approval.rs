@@ -4,7 +4,7 @@ use dsi_api::v1;
 use dsi_enrolment::token::JoinToken;
 use dsi_node::files::NodeDescription;
 use dsi_testing::{Cluster, until, within};
-use smd::identity::join::{JoinError, JoinOptions};
+use smd::membership::identity::join::{JoinError, JoinOptions};
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
@@ -17,7 +17,7 @@ fn spawn_join(cluster: &Cluster, token: &JoinToken, directory: &str) -> JoinTask
     let directory = smd::store::directory::Directory::new(&cluster.node_directory(directory));
     let token = token.clone();
     tokio::spawn(async move {
-        smd::identity::join::join(
+        smd::membership::identity::join::join(
             &directory,
             &token,
             &JoinOptions::at(&["192.0.2.1".parse().unwrap()]),

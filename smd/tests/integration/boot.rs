@@ -7,7 +7,7 @@ use std::process::Command;
 use dsi_bundle::boot::BootPolicy;
 use dsi_bundle::signature::sign_detached;
 use dsi_testing::{Cluster, until};
-use smd::boot::{TrustedBoot, record};
+use smd::membership::boot::{TrustedBoot, record};
 use smd::store::directory::Directory;
 use tempfile::TempDir;
 use uuid::Uuid;

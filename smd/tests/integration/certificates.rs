@@ -9,7 +9,7 @@ use dsi_pki::{PrivateKey, certificate_from_pem, key_sha256};
 use dsi_testing::{Cluster, until, within};
 use dsi_transport::address::ServerAddress;
 use dsi_transport::tls::{self, ClientCredentials};
-use smd::identity::renewal::{RenewalError, renew, take_up};
+use smd::membership::identity::renewal::{RenewalError, renew, take_up};
 use smd::store::directory::Directory;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};

@@ -7,7 +7,7 @@ use dsi_bundle::signature;
 use dsi_enrolment::token::TokenSecret;
 use dsi_pki::Authority;
 use dsi_testing::{Cluster, until};
-use smd::identity::join::{JoinError, JoinOptions, join};
+use smd::membership::identity::join::{JoinError, JoinOptions, join};
 use smd::store::directory::Directory;
 use tonic::Code;
 use uuid::Uuid;

@@ -9,8 +9,8 @@ use dsi_api::v1::{self, alarms_client::AlarmsClient, pools_client::PoolsClient};
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_pki::zone::Token;
 use dsi_testing::{Cluster, until, until_ok, until_true};
-use smd::identity::join::{JoinOptions, join};
-use smd::identity::membership::{self, MembershipError};
+use smd::membership::identity::join::{JoinOptions, join};
+use smd::membership::identity::membership::{self, MembershipError};
 use smd::store::directory::Directory;
 use tonic::Code;
 
@@ -181,7 +181,7 @@ async fn former_holder_of_an_snid_can_neither_pose_as_the_next_nor_harm_it() {
             Directory::new(&node.directory),
             (std::time::SystemTime::now(), Duration::from_secs(60)),
         );
-        smd::identity::secondary::certify(&directory, &cluster.known(), 10, life)
+        smd::membership::identity::secondary::certify(&directory, &cluster.known(), 10, life)
             .await
             .map(drop)
     };

@@ -7,7 +7,7 @@ use dsi_pki::{Authority, RootId};
 use dsi_storage::files;
 use dsi_testing::{Cluster, until};
 use dsi_transport::profile::Profile;
-use smd::identity::renewal::{RenewalError, renew, take_up};
+use smd::membership::identity::renewal::{RenewalError, renew, take_up};
 use smd::store::directory::Directory;
 use ssd::error::StartError;
 use ssd::identity::ca::{self, Ca, InstallError};

@@ -11,7 +11,7 @@ use dsi_node::config::Upstream;
 use dsi_testing::{Cluster, Killed, figure, get, reserve, until};
 use dsi_transport::tls;
 use rustix::process::Signal;
-use smd::identity::secondary;
+use smd::membership::identity::secondary;
 use smd::store::directory::Directory;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -319,7 +319,7 @@ async fn secondary_cas_are_rate_limited_and_shared_between_programs() {
     let refusal = certify().await.unwrap_err().to_string();
     assert!(refusal.contains("10 certificates recently"), "{refusal}");
     let credentials = directory.credentials().unwrap();
-    smd::identity::renewal::renew(&directory, &token.servers, &credentials)
+    smd::membership::identity::renewal::renew(&directory, &token.servers, &credentials)
         .await
         .unwrap();
 }

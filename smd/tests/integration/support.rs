@@ -22,9 +22,9 @@ use dsi_transport::tls::{self, ClientCredentials};
 use dsp_schema::CompileInput;
 use kernel::FakeKernel;
 use smd::driver::Manager;
-use smd::identity::join::{JoinError, JoinOptions, join};
+use smd::membership::identity::join::{JoinError, JoinOptions, join};
+use smd::runtime::time::{self, Now, Timing};
 use smd::store::directory::Directory;
-use smd::time::{self, Now, Timing};
 use tokio::sync::watch;
 use tonic::{Code, Status, Streaming};
 use uuid::Uuid;
@@ -159,7 +159,7 @@ pub struct Node {
     /// The manager's configuration. A change triggers a reload.
     pub config: watch::Sender<ManagerConfig>,
     /// Where its manager finds the state of a trusted boot, from its next start on.
-    pub boot: Option<smd::boot::TrustedBoot>,
+    pub boot: Option<smd::membership::boot::TrustedBoot>,
     /// The watchdog of the running manager.
     pub watchdog: Watchdog,
     suspended: Arc<Mutex<Duration>>,

@@ -7,8 +7,8 @@ use dsi_engine::image::FORMAT;
 use dsi_node::containers::{Description, Membership, Runtime};
 use dsi_testing::{Cluster, until};
 use dsp_schema::{CompileInput, Defaults, Policy};
-use smd::scan::Process;
 use smd::store::directory::Directory;
+use smd::zones::scan::Process;
 use tonic::Code;
 
 use crate::support::kernel::FakeProcess;

@@ -9,10 +9,8 @@ use dsi_pki::PrivateKey;
 use dsi_signin::{challenge::binding, cloud::Metadata};
 use dsi_testing::block_until_ok;
 use serde_json::{Value, json};
-use smd::{
-    identity::join::{JoinOptions, PoolOptions, join_with},
-    store::directory::Directory,
-};
+use smd::membership::identity::join::{JoinOptions, PoolOptions, join_with};
+use smd::store::directory::Directory;
 
 use super::{Staged, changed, now};
 use crate::common::{shows, world::Manager};

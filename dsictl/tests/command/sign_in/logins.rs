@@ -14,10 +14,8 @@ use dsi_pki::Identity;
 use dsi_transport::profile::Profile;
 use oauth2::url::form_urlencoded;
 use serde_json::json;
-use smd::{
-    identity::join::{JoinOptions, join},
-    store::directory::Directory,
-};
+use smd::membership::identity::join::{JoinOptions, join};
+use smd::store::directory::Directory;
 
 use super::{JOBS, PEOPLE, Staged, bert, changed};
 use crate::common::{login::Pending, shows};

@@ -17,7 +17,7 @@ use dsi_node::inspection::Inspect;
 use ipnet::IpNet;
 use parking_lot::{Condvar, Mutex};
 use smd::kernel::{Events, Kernel, KernelAccess};
-use smd::scan::{Process, Processes, ScanError};
+use smd::zones::scan::{Process, Processes, ScanError};
 use uuid::Uuid;
 
 use super::inspection::FakeInspection;
@@ -330,7 +330,7 @@ impl Processes for FakeKernel {
         Some(self.find(process)?.program.to_owned())
     }
 
-    fn listens(&self, process: &Process, _: &mut smd::scan::Listeners) -> bool {
+    fn listens(&self, process: &Process, _: &mut smd::zones::scan::Listeners) -> bool {
         self.with_system(|it| it.listening.contains(&process.pid))
     }
 

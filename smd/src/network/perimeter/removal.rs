@@ -1,0 +1,18 @@
+//! Removes the perimeter of a node that leaves its cluster.
+
+use std::io;
+use std::path::Path;
+
+use crate::network::nft::Table;
+use crate::network::perimeter::fallback;
+use crate::network::perimeter::ruleset::TABLE;
+
+/// Removes the perimeter's and the boot guard's nftables tables, each if its file in the `runtime` directory exists. No
+/// manager may be running.
+pub(crate) async fn remove(runtime: &Path) -> io::Result<()> {
+    for (name, marker) in [(TABLE, "perimeter"), (fallback::TABLE, fallback::FILE)] {
+        let mut table = Table::new("nft", name, Some(runtime.join(marker)));
+        table.remove().await.map_err(io::Error::other)?;
+    }
+    Ok(())
+}
