@@ -71,7 +71,7 @@ CRATES = [
     "lib/transport",
     "lib/api lib/storage",
     "dsp-schema lib/netlink lib/pki",
-    "dsm/engine",
+    "dsm/engine lib/time",
 ]
 TEST_SUPPORT = {"lib/reference", "lib/testing"}
 

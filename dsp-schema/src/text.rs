@@ -3,7 +3,6 @@
 //! the format of times.
 
 use std::borrow::Cow;
-use std::time::{Duration, UNIX_EPOCH};
 
 /// Whether a character controls a terminal (control characters, line separators), invisibly changes the order or look
 /// of adjacent text (direction marks, zero-width characters), or is a noncharacter that XML cannot hold (U+FFFE and
@@ -65,7 +64,7 @@ pub(crate) fn rfc3339(second: u128) -> String {
     /// The end of the year 9999, the last time that RFC 3339 can express.
     const LAST: u64 = 253_402_300_799;
     let second = u64::try_from(second).unwrap_or(LAST).min(LAST);
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(second)).to_string()
+    humantime::format_rfc3339_seconds(dsi_time::from_seconds(second.cast_signed())).to_string()
 }
 
 /// Escapes a text as an attribute value. A character that is invisible, or that XML cannot hold, becomes a question mark.

@@ -35,7 +35,7 @@ impl Clock {
         let elapsed = now.clone();
         Self {
             now,
-            elapsed: Arc::new(move || since_1970(elapsed())),
+            elapsed: Arc::new(move || dsi_time::since_epoch(elapsed())),
             boot: "1970".into(),
         }
     }
@@ -47,7 +47,7 @@ impl Clock {
 
     /// Now, in milliseconds since 1970.
     pub fn unix_ms(&self) -> i64 {
-        i64::try_from(since_1970(self.now()).as_millis()).unwrap_or(i64::MAX)
+        dsi_time::millis(self.now())
     }
 
     /// The time since the machine booted.
@@ -72,11 +72,6 @@ impl Clock {
         }
         Duration::from_millis(deadline.since_boot_ms).saturating_sub((self.elapsed)())
     }
-}
-
-fn since_1970(now: SystemTime) -> Duration {
-    now.duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or(Duration::ZERO)
 }
 
 impl fmt::Debug for Clock {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use dsi_api::peers::Vitals;
 use dsi_api::v1::Concern;
@@ -77,8 +76,7 @@ pub(crate) fn concern(
 /// "expires at TIME" or "expired at TIME".
 pub(crate) fn expiry(ends: i64, now: i64) -> String {
     // The last second of 9999, which is the last that has a spelling.
-    let seconds = ends.clamp(0, 253_402_300_799).unsigned_abs();
-    let at = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+    let at = dsi_time::from_seconds(ends.min(253_402_300_799));
     let verb = if ends <= now { "expired" } else { "expires" };
     format!("{verb} at {}", humantime::format_rfc3339_seconds(at))
 }

@@ -9,7 +9,7 @@ use std::{
     io::{self, Write},
     path::{Path, PathBuf},
     pin::pin,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use clap::Args;
@@ -215,8 +215,7 @@ async fn record(
 }
 
 fn statistics(nodes: &[NodeTotals]) -> Vec<u8> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.unwrap_or_default().as_nanos() as u64;
+    let now = dsi_time::now().as_nanos() as u64;
     let blocks = (0..).zip(nodes);
     blocks
         .flat_map(|(interface, it)| pcapng::statistics(interface, now, it.packets, it.lost))

@@ -11,8 +11,7 @@ pub fn moment_ms(unix_ms: i64) -> String {
 
 /// Now, in seconds since 1970.
 pub fn now() -> u64 {
-    let since = std::time::UNIX_EPOCH.elapsed();
-    since.map_or(0, |since| since.as_secs())
+    dsi_time::now().as_secs()
 }
 
 /// Formats a time given in nanoseconds since 1970, in UTC and to the millisecond.
@@ -25,7 +24,7 @@ pub fn moment_ns(unix_ns: i128) -> String {
     else {
         return "-".to_owned();
     };
-    let time = std::time::UNIX_EPOCH + std::time::Duration::from_nanos(ns);
+    let time = dsi_time::from_millis((ns / 1_000_000).cast_signed());
     humantime::format_rfc3339_millis(time).to_string()
 }
 

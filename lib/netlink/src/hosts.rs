@@ -143,9 +143,8 @@ pub(crate) fn read_hosts(bytes: &[u8]) -> Result<Vec<(KnownHost, SystemTime)>, S
     each(bytes, |kind, words| {
         if kind == kind::HOST {
             let (entry, rest) = words.split_first_chunk()?;
-            let since =
-                |seconds: &u64| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(*seconds));
-            all.push((KnownHost::decode(*entry), rest.first().and_then(since)?));
+            let used = dsi_time::from_seconds(rest.first()?.cast_signed());
+            all.push((KnownHost::decode(*entry), used));
         }
         Some(())
     })?;

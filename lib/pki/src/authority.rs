@@ -178,7 +178,7 @@ impl Authority {
         verify(
             former,
             roots_der,
-            SystemTime::UNIX_EPOCH + Duration::from_secs(made),
+            dsi_time::from_seconds(made.cast_signed()),
         )
         .map_err(|_| PkiError::Identity("it was issued by a different CA"))?;
         let key = SubjectPublicKeyInfo::from_der(parse(former)?.public_key().raw);

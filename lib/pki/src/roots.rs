@@ -70,8 +70,7 @@ pub fn verify(chain_der: &[u8], roots_der: &[u8], at: SystemTime) -> Result<(), 
     let (chain, roots) = (split(chain_der)?, split(roots_der)?);
     let anchors = roots.iter().map(webpki::anchor_from_trusted_cert);
     let anchors: Vec<_> = anchors.collect::<Result<_, _>>()?;
-    let at = at.duration_since(SystemTime::UNIX_EPOCH);
-    let at = UnixTime::since_unix_epoch(at.unwrap_or_default());
+    let at = UnixTime::since_unix_epoch(dsi_time::since_epoch(at));
     let usage = webpki::KeyUsage::client_auth();
     let own = webpki::EndEntityCert::try_from(&chain[0])?;
     own.verify_for_usage(

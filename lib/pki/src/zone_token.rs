@@ -177,8 +177,7 @@ pub fn jwks<'a>(keys: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> String {
 }
 
 fn seconds(time: SystemTime) -> u64 {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH);
-    since.unwrap_or_default().as_secs()
+    dsi_time::since_epoch(time).as_secs()
 }
 
 #[cfg(test)]

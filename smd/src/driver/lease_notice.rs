@@ -1,6 +1,6 @@
 //! Tells Prometheus and `dsictl doctor` when a node without a server will reject the other nodes.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crate::runtime::metrics::Metrics;
 use crate::store::directory::Directory;
@@ -28,7 +28,7 @@ impl Notice {
         directory: &Directory,
         metrics: &Metrics,
     ) {
-        let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let since_1970 = dsi_time::now();
         let seconds = |it: Duration| i64::try_from(it.as_secs()).unwrap_or(i64::MAX);
         let before = *self.ends.get_or_insert_with(|| directory.lease_ends());
         self.length = left.map(|it| self.length.unwrap_or(it));
@@ -65,7 +65,7 @@ mod tests {
                 directory.lease_ends().unwrap_or(0),
                 metrics.lease_ends.get()
             );
-            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+            let now = dsi_time::now().as_secs();
             directory
                 .lease_ends()
                 .map(|it| (it - now.cast_signed() + 1800) / 3600)

@@ -164,7 +164,7 @@ async fn find_obstacle(directory: &Directory) -> Result<Option<String>, Failure>
         .credentials()?
         .own
         .ok_or("this node has no certificate")?;
-    let now = SystemTime::UNIX_EPOCH.elapsed()?.as_secs().cast_signed();
+    let now = dsi_time::seconds(SystemTime::now());
     if dsi_pki::not_after(&own.certificate_der)? <= now {
         return Ok(Some("this node's certificate has expired".to_owned()));
     }

@@ -12,7 +12,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use dsi_engine::{Moment, Phase, SnId};
 use dsi_node::config::Config;
@@ -110,8 +110,7 @@ impl Perimeter {
                     break false;
                 }
             };
-            let has_expired =
-                matches!(wanted, Wanted::Closed { expires: Some(at), .. } if at <= now());
+            let has_expired = matches!(wanted, Wanted::Closed { expires: Some(at), .. } if at <= dsi_time::now().as_secs());
             if has_changed || has_expired {
                 sleep(SETTLE).await;
                 wanted = self.wanted();
@@ -132,7 +131,7 @@ impl Perimeter {
         let map = state.peers.as_ref().map(|peers| &peers.map);
         let moment = Moment {
             phase: map.map_or(Phase::Execution, |map| map.phase),
-            time: now(),
+            time: dsi_time::now().as_secs(),
         };
         let image = policy.image();
         let node = SnId::node(self.snid).unwrap_or(SnId::NONE);
@@ -171,9 +170,4 @@ pub(crate) fn open_ports(
     ports.extend(config.relay_listen.map(|address| address.port()));
     ports.remove(&0);
     ports
-}
-
-fn now() -> u64 {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
-    elapsed.map_or(0, |elapsed| elapsed.as_secs())
 }

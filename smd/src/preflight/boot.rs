@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 use dsi_node::preflight::{Host, Report};
 
@@ -31,7 +30,7 @@ pub(super) fn check(host: &Host<'_>, report: &mut Report) {
 
 /// The releases that the package's hook has hidden from the boot loader for at least so many seconds, sorted.
 pub(crate) fn held_kernels(boot: &Path, seconds: u64) -> Vec<String> {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let now = dsi_time::now().as_secs();
     let release = |it: fs::DirEntry| {
         let release = it
             .file_name()

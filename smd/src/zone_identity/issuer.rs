@@ -1,7 +1,7 @@
 //! Decides whether a zone gets its identity, and issues it. The Workload API and the PKCS #11 token share this.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_engine::{Moment, Phase, ScId, SnId};
@@ -155,8 +155,7 @@ impl Issuer {
 
     /// The time in seconds since 1970.
     pub(super) fn seconds(&self) -> u64 {
-        let elapsed = self.now().duration_since(UNIX_EPOCH);
-        elapsed.unwrap_or_default().as_secs()
+        dsi_time::since_epoch(self.now()).as_secs()
     }
 
     /// When the next rule expires after `time`. Both are in seconds since 1970.

@@ -1,7 +1,7 @@
 //! Keeps the issuer's material current: stores the trust domains that a server sends, and renews this node's CAs.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use dsi_api::v1::{CertifyZonesRequest, TrustDomains};
 use dsi_pki::{Authority, PkiError, PrivateKey};
@@ -193,10 +193,10 @@ impl Keeper {
         let cas: Vec<_> = material.cas(self.issuer.now()).collect();
         let refusals = || cas.iter().filter_map(|ca| ca.as_ref().err());
         let first = cas.iter().flatten().min();
-        let first = first.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         let metrics = &self.metrics.identity;
-        let seconds = first.unwrap_or_default().as_secs();
-        metrics.ca_expires.set(seconds.cast_signed());
+        metrics
+            .ca_expires
+            .set(first.copied().map_or(0, dsi_time::seconds));
         let without = refusals().count().try_into();
         metrics.zones_without_ca.set(without.unwrap_or(i64::MAX));
         metrics.crls_left_out.set(material.crls_left_out.into());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use dsi_api::spiffe::{JwtBundlesResponse, X509BundlesResponse, X509svidResponse};
 use dsi_api::v1::{TrustDomain, TrustDomains};
@@ -44,11 +44,10 @@ pub(super) struct NodeCa {
 impl NodeCa {
     pub(super) fn new(authority: Authority) -> Result<Self, PkiError> {
         let life = Lifetime::of_certificate(authority.certificate_der())?;
-        let time = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.max(0).unsigned_abs());
         Ok(Self {
             root: RootId::of(authority.certificate_der())?,
-            renew_at: time(life.renewal),
-            expires: time(life.ends),
+            renew_at: dsi_time::from_seconds(life.renewal),
+            expires: dsi_time::from_seconds(life.ends),
             authority,
         })
     }

@@ -458,8 +458,7 @@ impl NodeCertificates {
 pub fn moment(clock: &Clock, former: Option<&Certificate>) -> Result<SystemTime, Status> {
     let now = clock.now();
     let next = former.map_or(0, |former| former.made.saturating_add(1));
-    let next = Duration::from_secs(u64::try_from(next).unwrap_or_default());
-    let made = now.max(SystemTime::UNIX_EPOCH + next);
+    let made = now.max(dsi_time::from_seconds(next));
     match made > now + MAX_CLOCK_LAG {
         true => Err(Status::unavailable(
             "this server's clock is behind that of the server that issued the node's certificate; synchronise the \

@@ -83,12 +83,11 @@ pub(super) fn fold_loss(events: &mut Vec<AuditEvent>, dropped: u64) {
 
 /// An event that reports lost events. Their number is in `suppressed`.
 fn loss(id: String, suppressed: u64) -> AuditEvent {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     AuditEvent {
         id,
         suppressed,
         reason: "lost".to_owned(),
-        time_unix_ns: now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)),
+        time_unix_ns: dsi_time::nanos(SystemTime::now()),
         ..AuditEvent::default()
     }
 }

@@ -1,7 +1,5 @@
 //! The records that an exporter sends, and a receiver's rejection of them.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use dsi_api::v1::history_record::Body;
 
 use crate::config::export::Topic;
@@ -70,6 +68,6 @@ pub(super) fn clamp_time(unix_ms: i64) -> u64 {
 }
 
 pub(super) fn rfc3339(unix_ms: i64) -> String {
-    let time = UNIX_EPOCH + Duration::from_millis(clamp_time(unix_ms));
+    let time = dsi_time::from_millis(clamp_time(unix_ms).cast_signed());
     humantime::format_rfc3339_millis(time).to_string()
 }

@@ -70,8 +70,7 @@ pub fn describe(
     further: &FurtherKeys,
     now: SystemTime,
 ) -> Result<v1::TrustDomain, PkiError> {
-    let since_1970 = now.duration_since(SystemTime::UNIX_EPOCH);
-    let number = u64::try_from(since_1970.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+    let number = dsi_time::millis(now).cast_unsigned();
     let mut domain = v1::TrustDomain {
         scid,
         spiffe_id: zone::spiffe_id(cluster, &zone.name),
@@ -80,10 +79,7 @@ pub fn describe(
     for root in zone.roots() {
         // Date the revocation at the time that the CA was issued, so that nothing the CA has signed is valid, whatever
         // time it claims.
-        let entry = |ca: &NodeCa| {
-            let issued = Duration::from_secs(ca.issued.try_into().unwrap_or_default());
-            (ca.serial, SystemTime::UNIX_EPOCH + issued)
-        };
+        let entry = |ca: &NodeCa| (ca.serial, dsi_time::from_seconds(ca.issued));
         let withdrawn: Vec<_> = root.withdrawn.iter().map(entry).collect();
         let crl = authority(root)?.issue_crl(number, &withdrawn, now)?;
         domain.roots_der.push(root.certificate_der.clone());

@@ -5,8 +5,6 @@
 //! A certificate is recorded only when it is first used. So an issued certificate can safely be lost, and a server that
 //! was restored from an old backup accepts newer certificates that it has no record of.
 
-use std::time::{Duration, SystemTime};
-
 use dsi_pki::{Lifetime, PkiError, RootId};
 use serde::{Deserialize, Serialize};
 
@@ -53,10 +51,9 @@ impl Certificate {
 
     /// The rejection for an expired certificate.
     pub fn ended(&self, name: &str) -> Rejection {
-        let at = Duration::from_secs(u64::try_from(self.ends).unwrap_or_default());
         Rejection::CertificateEnded {
             name: name.to_owned(),
-            at: humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + at).to_string(),
+            at: humantime::format_rfc3339_seconds(dsi_time::from_seconds(self.ends)).to_string(),
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{HashMap, hash_map::Entry},
-    time::{Duration, UNIX_EPOCH},
+    time::Duration,
 };
 
 use dsi_advisor::{
@@ -41,8 +41,7 @@ pub const DELIVERED: &[FlowVerdict] = &[FlowVerdict::Allowed, FlowVerdict::Would
 /// The time that lies `period` before now, in milliseconds since 1970. It is at least 1, because 0 means no limit in a
 /// flow filter.
 pub fn ago_ms(period: Duration) -> i64 {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-    let start = now.saturating_sub(period).as_millis();
+    let start = dsi_time::now().saturating_sub(period).as_millis();
     i64::try_from(start).unwrap_or(i64::MAX).max(1)
 }
 

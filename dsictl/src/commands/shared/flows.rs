@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Queries the flow history, and resolves the zone and node names in its flows and gaps.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use dsi_advisor::{text::protocol_name, time::moment_ms};
 use dsi_api::v1::{self, FlowVerdict};
@@ -39,15 +39,18 @@ pub fn failure(action: &'static str) -> impl Fn(Status) -> Failure {
 
 /// Parses a time on the command line into milliseconds since 1970: a duration before now, or a time in UTC.
 pub fn parse_time(text: &str) -> Result<i64, &'static str> {
-    let ago = |age| SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH);
+    let ago = |age| {
+        SystemTime::now()
+            .checked_sub(age)
+            .unwrap_or(dsi_time::from_seconds(0))
+    };
     let time = (humantime::parse_duration(text).map(ago).ok())
         .or_else(|| humantime::parse_rfc3339_weak(text).ok())
         .ok_or(
             "expected a duration such as 15m or 2d, or a time in UTC such as 2026-11-21T23:00:00Z",
         )?;
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     // The result is at least 1, because 0 means no limit in a flow filter.
-    Ok(i64::try_from(since.as_millis()).unwrap_or(i64::MAX).max(1))
+    Ok(dsi_time::millis(time).max(1))
 }
 
 /// The name of a verdict on the command line and in JSON.

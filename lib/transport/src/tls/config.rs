@@ -34,8 +34,9 @@ impl<F> std::fmt::Debug for Time<F> {
 
 impl<F: Fn() -> SystemTime + Send + Sync> TimeProvider for Time<F> {
     fn current_time(&self) -> Option<UnixTime> {
-        let since = (self.0)().duration_since(SystemTime::UNIX_EPOCH);
-        since.ok().map(UnixTime::since_unix_epoch)
+        Some(UnixTime::since_unix_epoch(
+            dsi_time::since_epoch((self.0)()),
+        ))
     }
 }
 

@@ -5,7 +5,7 @@
 //! again. The stream to the server stays open meanwhile.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{RenewRequest, Roots, UseCertificateRequest};
@@ -174,10 +174,7 @@ impl Renewal {
     }
 
     fn now(&self) -> i64 {
-        let since = (self.clock)().duration_since(SystemTime::UNIX_EPOCH);
-        since.map_or(0, |since| {
-            i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
-        })
+        dsi_time::seconds((self.clock)())
     }
 }
 

@@ -83,8 +83,7 @@ fn is_fresh(ca: &Authority, manager: &ClientCredentials, now: SystemTime) -> boo
         .own
         .as_ref()
         .and_then(|own| RootId::of(&own.certificate_der).ok());
-    let due =
-        |life: Lifetime| SystemTime::UNIX_EPOCH + Duration::from_secs(life.renewal.unsigned_abs());
+    let due = |life: Lifetime| dsi_time::from_seconds(life.renewal);
     RootId::of(ca.certificate_der()).ok() == root
         && Lifetime::of_certificate(ca.certificate_der()).is_ok_and(|life| now < due(life))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use std::{fs, io};
 
 use dsi_engine::network::MARK_DIRECT;
@@ -233,8 +233,7 @@ fn read_peer(part: &WireguardPeer, peers: &mut HashMap<Key, Peer>) {
             PeerAttribute::Endpoint(endpoint) => peer.endpoint = Some(*endpoint),
             PeerAttribute::PersistentKeepalive(seconds) => peer.keepalive = *seconds,
             PeerAttribute::LastHandshake(time) if time.seconds > 0 => {
-                let since_epoch = Duration::from_secs(time.seconds.unsigned_abs());
-                peer.last_handshake = SystemTime::UNIX_EPOCH.checked_add(since_epoch);
+                peer.last_handshake = Some(dsi_time::from_seconds(time.seconds));
             }
             PeerAttribute::AllowedIps(all) => {
                 peer.prefixes.extend(all.iter().filter_map(read_prefix))

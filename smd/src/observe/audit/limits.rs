@@ -49,8 +49,7 @@ impl Limits {
 }
 
 fn event(counter: &str, snid: u32) -> AuditEvent {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let time_unix_ns = now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX));
+    let time_unix_ns = dsi_time::nanos(SystemTime::now());
     AuditEvent {
         id: format!("{snid}-{counter}-{time_unix_ns:016x}"),
         node_snid: snid,

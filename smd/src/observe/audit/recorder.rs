@@ -1,6 +1,6 @@
 //! Takes the module's records, converts them to a flow report, and finds the processes of events. Calls block.
 
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use dsi_api::v1::{Flow, FlowReport, FlowVerdict, RuleUse};
 use dsi_engine::ScId;
@@ -59,8 +59,7 @@ impl Recorder {
             self.owners.forget_processes();
             Records::default()
         });
-        let since_epoch = UNIX_EPOCH.elapsed().unwrap_or_default();
-        let unix_ms = i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX);
+        let unix_ms = dsi_time::millis(SystemTime::now());
         let rules = self.rule_uses(&records.rules, Instant::now(), unix_ms);
         let zone_of = &mut |pid| Some(self.module.as_mut()?.task_get(Some(pid)).ok()?.scid);
         let report = FlowReport {

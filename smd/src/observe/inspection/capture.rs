@@ -1,6 +1,6 @@
 //! Reads a capture from the module into replies, within its limits. What the server does not take in time is counted as lost.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use dsi_api::inspection::{MAX_CAPTURE_BYTES, MAX_CAPTURE_DURATION, MAX_SNAP_LENGTH};
 use dsi_api::v1::inspection_reply::Body;
@@ -80,8 +80,7 @@ impl Reader<'_> {
             }
         }
         self.count_losses(packets)?;
-        let ended = SystemTime::now().duration_since(UNIX_EPOCH);
-        let ended_ns = ended.unwrap_or_default().as_nanos();
+        let ended_ns = dsi_time::now().as_nanos();
         let latest = Instant::now() + DRAIN;
         while self.is_wanted() && Instant::now() < latest {
             match packets.receive(Duration::from_millis(1))? {

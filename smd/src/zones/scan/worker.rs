@@ -324,8 +324,7 @@ impl Worker {
             (None, name) => (name.to_owned(), unit.scid),
         };
         let alarmed = std::mem::replace(&mut self.alarmed, report.units.iter().map(key).collect());
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        let time_unix_ns = now.map_or(0, |now| i64::try_from(now.as_nanos()).unwrap_or(i64::MAX));
+        let time_unix_ns = dsi_time::nanos(SystemTime::now());
         let snid = self.snid;
         let new = report.units.iter().filter(|it| !alarmed.contains(&key(it)));
         new.map(|unit| {

@@ -1,6 +1,6 @@
 //! Gives a person or a job a short-lived certificate for a provider's token.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use dsi_api::v1::{self, BeginLoginResponse, FinishLoginRequest, FinishLoginResponse};
 use dsi_pki::Identity;
@@ -139,7 +139,7 @@ impl EnrolmentService {
             cluster: self.context.store.state().cluster().uuid,
             role: dsi_pki::Role::Administrator { name: name.clone() },
         };
-        let since = UNIX_EPOCH + Duration::from_millis(login.since_unix_ms.unsigned_abs());
+        let since = dsi_time::from_millis(login.since_unix_ms);
         let lasts = Duration::from_millis(login.expires_unix_ms.abs_diff(login.since_unix_ms));
         let ca = self.ca.borrow().clone();
         let issued = ca

@@ -1,7 +1,7 @@
 //! Enrols a node: it presents a token and a key, and gets an SnID and a certificate.
 
 use std::net::IpAddr;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use dsi_api::v1::{self, JoinRequest, JoinResponse};
 use dsi_enrolment::attestation::Challenge;
@@ -261,7 +261,7 @@ impl EnrolmentService {
             cluster,
             role: Role::Manager { snid },
         };
-        let made = SystemTime::UNIX_EPOCH + Duration::from_secs(known.made.try_into().ok()?);
+        let made = dsi_time::from_seconds(known.made);
         let valid_for = Duration::from_secs(known.ends.abs_diff(known.made));
         let ca = self.ca.borrow().clone();
         let again = ca

@@ -58,8 +58,7 @@ impl Planner {
         settings: &IdentitySettings,
         time: SystemTime,
     ) -> Result<Option<IdentityCommand>, PkiError> {
-        let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
-        let now = since_1970.unwrap_or_default().as_secs().cast_signed();
+        let now = dsi_time::seconds(time);
         let zones = || current.zones.iter().map(|(scid, zone)| (*scid, &**zone));
         let select = |is_selected: &dyn Fn(&Zone) -> bool| -> Vec<_> {
             let selected = zones().filter(|(_, zone)| is_selected(zone)).take(KEYS);
