@@ -198,7 +198,7 @@ async fn identify(
     let client = Client::discover(&provider).await?;
     let tokens =
         if arguments.device || provider.device_flow && !opens_browser && !arguments.no_browser {
-            client.by_device()?
+            client.by_device().await?
         } else {
             let nonce = binding(&offer.challenge, &request.csr_der);
             request.challenge = offer.challenge;

@@ -6,7 +6,7 @@ mod azure;
 mod google;
 
 use dsi_api::v1::{CloudEvidence, CloudIdentity};
-use ureq::http::request::Builder;
+use hyper::http::request::Builder;
 
 pub(crate) use self::azure::Intermediates;
 use crate::refusal::{Refusal, quoted, require};

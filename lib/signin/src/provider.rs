@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsi_api::roles::Role;
 use dsi_api::v1::{Grant, Provider};
-use ureq::http::Uri;
+use hyper::http::Uri;
 
 use crate::jwt::Keys;
 use crate::refusal::{Refusal, quoted, require};

@@ -1,16 +1,29 @@
 //! HTTP requests to providers, clouds and metadata services. Each is bounded in size and time, and follows no redirect.
 
-use std::panic::resume_unwind;
+use std::error::Error;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{env, io};
 
+use http_body_util::LengthLimitError;
+use hyper::header::{ACCEPT, CONTENT_LENGTH, HOST, HeaderValue, USER_AGENT};
+use hyper::http::request::Builder;
+use hyper::{Method, Uri};
+pub use hyper::{Request, Response};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::TokioIo;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, ServerName};
 use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
-use ureq::http::request::Builder;
-pub use ureq::http::{Request, Response};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use ureq::{Agent, Proxy};
+use tokio_rustls::TlsConnector;
+use tower::ServiceExt as _;
 
 use crate::refusal::{Refusal, quoted};
 
@@ -24,24 +37,41 @@ pub const SYSTEM_CAS: [&str; 2] = [
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The largest reply, in bytes.
-const MAX_REPLY: u64 = 256 << 10;
+const MAX_REPLY: usize = 256 << 10;
+
+/// The first of these that is set names the proxy for all requests.
+const PROXY_VARIABLES: [&str; 3] = ["ALL_PROXY", "HTTPS_PROXY", "HTTP_PROXY"];
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;
 
 /// How to reach other services: through which proxy, and trusting which CAs.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Web {
-    proxy: Option<Proxy>,
+    proxy: Option<Arc<Matcher>>,
     /// PEM; empty for the system's.
     ca: String,
-    /// Bounds the concurrent requests, each of which takes a thread.
+    /// Bounds the concurrent requests.
     limit: Option<Arc<Semaphore>>,
 }
 
 impl Web {
     /// Uses the proxy in `HTTPS_PROXY` or a similar variable, except for the hosts in `NO_PROXY`.
     pub fn from_environment() -> Self {
+        let variable = |name: &str| {
+            let value = env::var(name).or_else(|_| env::var(name.to_lowercase()));
+            value.ok().filter(|value| !value.is_empty())
+        };
+        let proxy = PROXY_VARIABLES.into_iter().find_map(variable);
+        // The matcher writes `*.example.com` without the star.
+        let exempt = variable("NO_PROXY").unwrap_or_default().replace("*.", ".");
+        let matcher = proxy.map(|proxy| Matcher::builder().all(proxy).no(exempt).build_lossy());
         Self {
-            proxy: Proxy::try_from_env(),
+            proxy: matcher.map(Arc::new),
             ..Self::default()
         }
     }
@@ -49,7 +79,7 @@ impl Web {
     /// Uses the proxy at this URL; none if that is invalid.
     pub fn through(proxy: &str) -> Option<Self> {
         Some(Self {
-            proxy: Some(Proxy::new(proxy).ok()?),
+            proxy: Some(Matcher::builder().all(proxy).build_strict().ok()?.into()),
             ..Self::default()
         })
     }
@@ -72,9 +102,9 @@ impl Web {
     }
 
     /// The trusted CAs. The system's are read each time, so a change needs no restart.
-    pub(crate) fn roots(&self) -> Result<Vec<Certificate<'static>>, Refusal> {
+    pub(crate) fn roots(&self) -> Result<Vec<CertificateDer<'static>>, Refusal> {
         let pem = if self.ca.is_empty() {
-            let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+            let named = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
             let mut usual = SYSTEM_CAS.into_iter().map(PathBuf::from);
             let path = named.or_else(|| usual.find(|it| it.exists()));
             let path = path.unwrap_or_else(|| SYSTEM_CAS[0].into());
@@ -85,78 +115,119 @@ impl Web {
         } else {
             self.ca.clone().into_bytes()
         };
-        let items = ureq::tls::parse_pem(&pem).filter_map(|item| match item {
-            Ok(ureq::tls::PemItem::Certificate(it)) => Some(it),
-            _ => None,
-        });
-        Ok(items.collect())
+        Ok(CertificateDer::pem_slice_iter(&pem).flatten().collect())
     }
 
-    fn agent(&self, has_tls: bool) -> Result<Agent, Refusal> {
+    /// Sends a request, and waits for the reply. Its status may be an error.
+    ///
+    /// # Errors
+    /// No reply within the bounds has come.
+    pub async fn send(&self, request: Request<Vec<u8>>) -> Result<Response<Vec<u8>>, Refusal> {
+        let place = place(request.uri());
+        let why = match tokio::time::timeout(TIMEOUT, self.round_trip(request)).await {
+            Ok(Ok(reply)) => return Ok(reply),
+            Ok(Err(error)) => explain(&error),
+            Err(_) => format!("no reply in {} s", TIMEOUT.as_secs()),
+        };
+        Err(Refusal::unavailable(format!("cannot fetch {place}: {why}")))
+    }
+
+    async fn round_trip(&self, request: Request<Vec<u8>>) -> io::Result<Response<Vec<u8>>> {
+        let stream = self.connect(request.uri()).await?;
+        let request = for_origin(request).map_err(io::Error::other)?;
+        let reply = dsi_transport::http::exchange(stream, request.map(Into::into), MAX_REPLY).await;
+        let (head, body) = reply.map_err(io::Error::other)?.into_parts();
+        Ok(Response::from_parts(
+            head,
+            body.map_err(io::Error::other)?.into(),
+        ))
+    }
+
+    /// Connects to a URL's host, through the proxy if that applies to it.
+    async fn connect(&self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
+        let Some(proxy) = self.proxy.as_ref().and_then(|proxy| proxy.intercept(uri)) else {
+            return self.connect_directly(uri).await;
+        };
+        let stream = self.tunnel(&proxy, uri.clone()).await?;
+        self.secure(uri, stream).await
+    }
+
+    /// Has a proxy connect to a URL's host. The future is boxed, because its callers could not otherwise be spawned.
+    fn tunnel(&self, proxy: &Intercept, uri: Uri) -> Connecting {
+        let web = self.clone();
+        let to_proxy = tower::service_fn(move |uri: Uri| {
+            let web = web.clone();
+            async move { web.connect_directly(&uri).await.map(TokioIo::new) }
+        });
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), to_proxy);
+        if let Some(credentials) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(credentials.clone());
+        }
+        let tunnel = tunnel
+            .map_response(TokioIo::into_inner)
+            .map_err(io::Error::other);
+        Box::pin(tunnel.oneshot(uri))
+    }
+
+    async fn connect_directly(&self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
+        let mut connector = HttpConnector::new();
+        connector.enforce_http(false);
+        // The host's addresses share this time.
+        connector.set_connect_timeout(Some(TIMEOUT));
+        let stream = connector
+            .oneshot(uri.clone())
+            .await
+            .map_err(io::Error::other)?;
+        self.secure(uri, Box::new(stream.into_inner())).await
+    }
+
+    /// Adds TLS to a connection, unless the URL's scheme is `http`.
+    async fn secure(&self, uri: &Uri, stream: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
+        match uri.scheme_str() {
+            Some("http") => return Ok(stream),
+            Some("https") => {}
+            _ => return Err(io::Error::other("only http and https are supported")),
+        }
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let web = self.clone();
+        let config = tokio::task::spawn_blocking(move || web.tls_config()).await??;
+        let connector = TlsConnector::from(Arc::new(config));
+        Ok(Box::new(connector.connect(name, stream).await?))
+    }
+
+    fn tls_config(&self) -> io::Result<ClientConfig> {
         #[expect(
             deprecated,
             reason = "DSI uses ring, which has no post-quantum algorithms"
         )]
         let provider = rustls::crypto::ring::default_provider();
-        let roots = if has_tls { self.roots()? } else { Vec::new() };
-        let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(provider.into())
-            .root_certs(RootCerts::new_with_certs(&roots));
-        let config = Agent::config_builder()
-            .tls_config(tls.build())
-            .proxy(self.proxy.clone())
-            .timeout_global(Some(TIMEOUT))
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .user_agent(concat!("dsi/", env!("CARGO_PKG_VERSION")));
-        Ok(config.build().new_agent())
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(self.roots().map_err(io::Error::other)?);
+        let builder = ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?;
+        Ok(builder.with_root_certificates(roots).with_no_client_auth())
     }
 
-    /// Sends a request, and blocks until the reply has come. Its status may be an error.
-    ///
-    /// # Errors
-    /// No reply within the bounds has come.
-    pub fn send(&self, request: Request<Vec<u8>>) -> Result<Response<Vec<u8>>, Refusal> {
-        let place = place(request.uri());
-        let agent = self.agent(request.uri().scheme_str() == Some("https"))?;
-        let sent = match request.method() == "GET" {
-            true => agent.run(request.map(drop)),
-            false => agent.run(request),
-        };
-        let read = sent.and_then(|reply| {
-            let (head, body) = reply.into_parts();
-            let body = body.into_with_config().limit(MAX_REPLY).read_to_vec()?;
-            Ok(Response::from_parts(head, body))
-        });
-        read.map_err(|error| {
-            let why = match (&error, error.to_string()) {
-                (ureq::Error::Timeout(_), _) => format!("no reply in {} s", TIMEOUT.as_secs()),
-                (ureq::Error::BodyExceedsLimit(_), _) => {
-                    format!("the reply is larger than {} KiB", MAX_REPLY >> 10)
-                }
-                (_, text) if text.contains("certificate") => format!(
-                    "{}; a private CA belongs in the provider's settings, or among the system's",
-                    quoted(&text)
-                ),
-                (_, text) => quoted(&text),
-            };
-            Refusal::unavailable(format!("cannot fetch {place}: {why}"))
-        })
-    }
-
-    /// The same, on a thread that may block.
+    /// Like [`Self::send`], within the limit of concurrent requests.
     pub(crate) async fn exchange(&self, request: Builder) -> Result<Response<Vec<u8>>, Refusal> {
-        let (web, request) = (self.clone(), build(request)?);
+        let web = self.clone();
+        let request = build(request)?;
         let permit = match self.limit.clone() {
             Some(limit) => limit.acquire_owned().await.ok(),
             None => None,
         };
-        // The thread has the permit, because it outlasts a caller who gives up.
-        let sent = tokio::task::spawn_blocking(move || (web.send(request), permit).0).await;
-        sent.unwrap_or_else(|error| match error.try_into_panic() {
-            Ok(panic) => resume_unwind(panic),
-            Err(_) => Err(Refusal::unavailable("the program is stopping")),
-        })
+        // A task has the permit, so that callers who give up cannot start more look-ups than the limit allows.
+        let sent = tokio::spawn(async move {
+            let _permit = permit;
+            web.send(request).await
+        });
+        sent.await
+            .unwrap_or_else(|error| match error.try_into_panic() {
+                Ok(panic) => std::panic::resume_unwind(panic),
+                Err(_) => Err(Refusal::unavailable("the program is stopping")),
+            })
     }
 
     /// The body of a successful reply.
@@ -185,7 +256,62 @@ fn build(request: Builder) -> Result<Request<Vec<u8>>, Refusal> {
     built.map_err(|error| Refusal::new("malformed", format!("cannot make the request: {error}")))
 }
 
+/// The request as its server gets it: with the URL's host in a header, and with the usual headers.
+fn for_origin(request: Request<Vec<u8>>) -> hyper::http::Result<Request<Vec<u8>>> {
+    let (mut head, body) = request.into_parts();
+    let authority = head
+        .uri
+        .authority()
+        .map_or("", |authority| authority.as_str());
+    let host = authority.rsplit('@').next().unwrap_or_default();
+    let agent = HeaderValue::from_static(concat!("dsi/", env!("CARGO_PKG_VERSION")));
+    head.headers.entry(HOST).or_insert(host.parse()?);
+    head.headers.entry(USER_AGENT).or_insert(agent);
+    head.headers
+        .entry(ACCEPT)
+        .or_insert(HeaderValue::from_static("*/*"));
+    if head.method != Method::GET {
+        head.headers.insert(CONTENT_LENGTH, body.len().into());
+    }
+    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+    head.uri = path.parse()?;
+    Ok(Request::from_parts(head, body))
+}
+
+/// The cause of a failed request, with the fix if there is a likely one.
+fn explain(error: &io::Error) -> String {
+    if error
+        .get_ref()
+        .is_some_and(|inner| inner.is::<LengthLimitError>())
+    {
+        return format!("the reply is larger than {} KiB", MAX_REPLY >> 10);
+    }
+    let causes = std::iter::successors(Some(error as &dyn Error), |&error| error.source());
+    let text = Vec::from_iter(causes.map(ToString::to_string)).join(": ");
+    if text.contains("peer certificate") {
+        return format!(
+            "{}; a private CA belongs in the provider's settings, or among the system's",
+            quoted(&text)
+        );
+    }
+    quoted(&text)
+}
+
 /// A URL without its query, for messages.
-fn place(uri: &ureq::http::Uri) -> String {
+fn place(uri: &Uri) -> String {
     quoted(uri.to_string().split('?').next().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_gets_the_path_the_host_and_the_length() {
+        let request = Request::put("http://user@[::1]:8080/token?a=b").body(Vec::new());
+        let request = for_origin(request.unwrap()).unwrap();
+        assert_eq!(request.uri(), "/token?a=b");
+        assert_eq!(request.headers()[HOST], "[::1]:8080");
+        assert_eq!(request.headers()[CONTENT_LENGTH], "0");
+    }
 }

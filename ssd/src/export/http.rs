@@ -2,14 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
+use dsi_transport::http::exchange;
 use dsp_schema::text::escape_unprintable;
-use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, DATE, HOST, RETRY_AFTER, USER_AGENT};
-use hyper::http::response::Parts;
 use hyper::{HeaderMap, Request, StatusCode};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::connection::{Connection, Connector};
 use super::error::ExportError;
@@ -23,8 +20,6 @@ const MAX_RESPONSE: usize = 1 << 20;
 
 /// How many characters of a receiver's message are logged.
 const MAX_QUOTED: usize = 300;
-
-type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 
 pub(super) struct HttpClient {
     connector: Connector,
@@ -55,10 +50,14 @@ impl HttpClient {
         let mut request = (request.body(body.into())).map_err(|it| ExportError::Http(it.into()))?;
         request.headers_mut().extend(self.headers.clone());
         let response = match self.connector.connect().await? {
-            Connection::Plain(stream) => exchange(stream, request).await,
-            Connection::Tls(stream) => exchange(stream, request).await,
+            Connection::Plain(stream) => exchange(stream, request, MAX_RESPONSE).await,
+            Connection::Tls(stream) => exchange(stream, request, MAX_RESPONSE).await,
         };
-        let (head, body) = response.map_err(ExportError::Http)?;
+        let (head, body) = response
+            .map_err(|error| ExportError::Http(error.into()))?
+            .into_parts();
+        // The HTTP status decides whether the delivery succeeded, even if the response's body is too long or cut off.
+        let body = body.unwrap_or_default();
         let status = head.status;
         if status.is_success() {
             return Ok(Ok(body));
@@ -94,27 +93,4 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     }
     let now = date(DATE).unwrap_or_else(SystemTime::now);
     date(RETRY_AFTER)?.duration_since(now).ok()
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: Request<Full<Bytes>>,
-) -> Result<(Parts, Bytes), BoxedError> {
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let response = async {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        // The HTTP status decides whether the delivery succeeded, even if the response's body is too long or cut off.
-        let body = Limited::new(body, MAX_RESPONSE).collect().await;
-        Ok((head, body.map(|it| it.to_bytes()).unwrap_or_default()))
-    };
-    // The connection is not spawned, so that a timeout closes the socket. The request reports the connection's errors.
-    let drive = async {
-        let _ = connection.await;
-        std::future::pending().await
-    };
-    tokio::select! {
-        response = response => response,
-        never = drive => never,
-    }
 }

@@ -136,12 +136,13 @@ impl<'a> Client<'a> {
             .set_pkce_verifier(verifier);
         tokens(
             exchange
-                .request(&|request| self.web.send(request))
+                .request_async(&|request| self.web.send(request))
+                .await
                 .map_err(refused)?,
         )
     }
 
-    pub fn by_device(&self) -> Result<Tokens, Failure> {
+    pub async fn by_device(&self) -> Result<Tokens, Failure> {
         let start = DeviceAuthorizationUrl::new(self.endpoints.device().map_err(failed)?)
             .map_err(failed)?;
         let (oauth, http) = (
@@ -155,7 +156,8 @@ impl<'a> Client<'a> {
             .add_scopes(self.scopes())
             .add_extra_param("code_challenge", pkce.as_str())
             .add_extra_param("code_challenge_method", "S256")
-            .request(&http);
+            .request_async(&http)
+            .await;
         let begun: StandardDeviceAuthorizationResponse = begun.map_err(refused)?;
         eprintln!(
             "Open {} on any machine, and enter the code {}",
@@ -166,7 +168,8 @@ impl<'a> Client<'a> {
         let polled = oauth
             .exchange_device_access_token(&begun)
             .add_extra_param("code_verifier", verifier.secret())
-            .request(&http, std::thread::sleep, Some(patience));
+            .request_async(&http, tokio::time::sleep, Some(patience))
+            .await;
         tokens(polled.map_err(refused)?)
     }
 }

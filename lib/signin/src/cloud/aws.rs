@@ -4,6 +4,7 @@
 //! host or an action that repeats the client's own text.
 
 use dsi_api::v1::{CloudEvidence, CloudIdentity};
+use hyper::http::request::Builder;
 use reqsign_aws_v4::{
     Credential, EMPTY_STRING_SHA256, PayloadChecksumMode, PayloadHash, RequestSigner,
 };
@@ -12,7 +13,6 @@ use reqsign_core::{Context, SignRequest as _};
 use ring::{digest, hmac};
 use serde::Deserialize;
 use serde_json::Value;
-use ureq::http::request::Builder;
 
 use super::{Service, consists_of, same};
 use crate::refusal::{Refusal, quoted, require};

@@ -9,11 +9,11 @@ use cms::cert::CertificateChoices;
 use cms::content_info::ContentInfo;
 use cms::signed_data::SignedData;
 use dsi_api::v1::{CloudEvidence, CloudIdentity};
+use hyper::http::Uri;
 use parking_lot::Mutex;
 use ring::digest;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use serde_json::Value;
-use ureq::http::Uri;
 use webpki::{EndEntityCert, KeyUsage};
 use x509_cert::der::asn1::ObjectIdentifier;
 use x509_cert::der::{Decode as _, Encode as _};
@@ -218,13 +218,7 @@ async fn check_signer(
         "the attested document is signed by {}, not by {SIGNER}",
         quoted(&names.join(", "))
     );
-    let roots = Vec::from_iter(
-        verifier
-            .for_known
-            .roots()?
-            .iter()
-            .map(|it| Certificate::from(it.der().to_vec())),
-    );
+    let roots = verifier.for_known.roots()?;
     let roots = Vec::from_iter(
         roots
             .iter()
