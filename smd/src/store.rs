@@ -5,6 +5,8 @@ mod lease;
 pub mod pending;
 pub mod rollback;
 pub mod selectors;
+#[cfg(test)]
+mod tests;
 
 use dsi_api::v1;
 
