@@ -3,7 +3,7 @@
 mod access;
 pub(crate) mod key_requests;
 mod node_map;
-pub mod operations;
+pub(crate) mod operations;
 pub(crate) mod thread;
 
 pub(crate) use self::access::check_release;

@@ -6,23 +6,24 @@
 //!     └──State, AuditBatch─────────────────────┘  └──────────────── audit thread ◀──multicast──┘
 //! ```
 //!
-//! [`machine`] makes the decisions and does no I/O; [`driver`] executes them. The manager never parses a policy's XML, and passes
+//! `machine` makes the decisions and does no I/O; [`driver`] executes them. The manager never parses a policy's XML, and passes
 //! nothing to the kernel that it has not verified. When it stops, the kernel keeps enforcing.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod driver;
 pub mod kernel;
-pub mod machine;
+mod machine;
 pub mod membership;
 mod network;
-pub mod observe;
+mod observe;
 pub mod peers;
 pub mod preflight;
 pub mod runtime;
 pub mod store;
 mod system;
-pub mod zone_identity;
+mod zone_identity;
 pub mod zones;
 
 // Using `dsi-testing` would link the server into the unit tests.

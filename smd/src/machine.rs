@@ -33,7 +33,7 @@ use dsi_bundle::signers::Signers;
 use dsi_netlink::{Mode, Status};
 use dsi_node::files::Identity;
 
-pub use self::events::{Action, Event};
+pub(crate) use self::events::{Action, Event};
 use self::lease::Lease;
 use crate::observe::audit::{Ends, Queue};
 use crate::peers::{Editor, Peers, StoredPeers, Taken};
@@ -67,7 +67,7 @@ struct Errors {
 }
 
 /// The manager's state, and all of its decisions.
-pub struct Machine {
+pub(crate) struct Machine {
     identity: Identity,
     boot: String,
     timing: Timing,
@@ -123,7 +123,13 @@ pub struct Machine {
 impl Machine {
     /// A state machine that has not started. `boot` identifies the current boot; `seed` randomises the delays before
     /// reconnecting, and the audit stream's ID.
-    pub fn new(identity: Identity, boot: String, timing: Timing, seed: u64, now: Now) -> Self {
+    pub(crate) fn new(
+        identity: Identity,
+        boot: String,
+        timing: Timing,
+        seed: u64,
+        now: Now,
+    ) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let queue = Queue::new(random.u64(..));
         Self {
@@ -168,7 +174,7 @@ impl Machine {
     }
 
     /// Handles an event, and returns the actions to execute, in order.
-    pub fn on(&mut self, event: Event, now: Now) -> Vec<Action> {
+    pub(crate) fn on(&mut self, event: Event, now: Now) -> Vec<Action> {
         self.now = now;
         let now = now.at;
         let mut actions = Vec::new();
@@ -217,7 +223,7 @@ impl Machine {
     }
 
     /// When the next [`Event::Tick`] is due; `None` if no timer is running.
-    pub fn next_tick(&self) -> Option<Instant> {
+    pub(crate) fn next_tick(&self) -> Option<Instant> {
         let kernel = match &self.module {
             _ if self.operating => None,
             Module::Absent { retry } => Some(*retry),
@@ -239,7 +245,7 @@ impl Machine {
     }
 
     /// The module's last status; `None` if the module is unavailable.
-    pub fn status(&self) -> Option<&Status> {
+    pub(crate) fn status(&self) -> Option<&Status> {
         match &self.module {
             Module::Present { status, .. } => Some(status),
             Module::Absent { .. } => None,
@@ -252,23 +258,23 @@ impl Machine {
     }
 
     /// Whether a server is connected.
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         matches!(self.link, Link::Up)
     }
 
     /// Whether a server is connected and has sent the node map. A connection alone is not enough: an attacker on the path may
     /// let each one open, and then block it.
-    pub fn is_informed(&self) -> bool {
+    pub(crate) fn is_informed(&self) -> bool {
         self.is_connected() && self.informed
     }
 
     /// Whether the connected server accepts address and transport reports.
-    pub fn server_accepts_reports(&self) -> bool {
+    pub(crate) fn server_accepts_reports(&self) -> bool {
         self.is_connected() && self.accepts_reports
     }
 
     /// Version of the node map that the module has.
-    pub fn loaded_version(&self) -> u64 {
+    pub(crate) fn loaded_version(&self) -> u64 {
         self.status().map_or(0, |_| self.taken.node_map_version)
     }
 
@@ -286,12 +292,12 @@ impl Machine {
     }
 
     /// The current node map and keys.
-    pub fn peers(&self) -> Option<&Arc<Peers>> {
+    pub(crate) fn peers(&self) -> Option<&Arc<Peers>> {
         self.peers.current()
     }
 
     /// The last policy that the kernel has accepted.
-    pub fn policy(&self) -> Option<&Arc<VerifiedPolicy>> {
+    pub(crate) fn policy(&self) -> Option<&Arc<VerifiedPolicy>> {
         self.good.as_ref()
     }
 
@@ -312,38 +318,38 @@ impl Machine {
     }
 
     /// The last process scan under the active policy.
-    pub fn scan(&self) -> Option<&v1::ProcessScan> {
+    pub(crate) fn scan(&self) -> Option<&v1::ProcessScan> {
         let version = self.status()?.policy_version;
         (version > 0 && version == self.scan.policy_version).then_some(&self.scan)
     }
 
     /// The servers' fail-safe ports; none until a server has sent them.
-    pub fn fail_safe_ports(&self) -> Option<&[u32]> {
+    pub(crate) fn fail_safe_ports(&self) -> Option<&[u32]> {
         Some(&self.peers.stored.fail_safe.as_ref()?.ports)
     }
 
     /// The revocations that are passed on to other managers.
-    pub fn revocations(&self) -> Option<&v1::Revocations> {
+    pub(crate) fn revocations(&self) -> Option<&v1::Revocations> {
         self.peers.stored.revocations.as_ref()
     }
 
     /// One message for each state file that could not be written. A restart would load that file's older state.
-    pub fn not_stored(&self) -> Vec<String> {
+    pub(crate) fn not_stored(&self) -> Vec<String> {
         self.storage.faults()
     }
 
     /// The number of audit events that no server has acknowledged.
-    pub fn queued_events(&self) -> usize {
+    pub(crate) fn queued_events(&self) -> usize {
         self.queue.len()
     }
 
     /// The unacknowledged audit data, to be stored when the manager stops.
-    pub fn into_audit(self) -> v1::AuditBatch {
+    pub(crate) fn into_audit(self) -> v1::AuditBatch {
         self.queue.left()
     }
 }
 
 /// Whether the module enforces denials.
-pub fn is_enforcing(status: &Status) -> bool {
+pub(crate) fn is_enforcing(status: &Status) -> bool {
     matches!(status.mode, Mode::Enforcing | Mode::Closed)
 }

@@ -3,6 +3,6 @@
 pub mod autojoin;
 pub mod boot;
 pub mod boot_guard;
-pub mod cluster;
+pub(crate) mod cluster;
 pub mod identity;
 pub mod leave;

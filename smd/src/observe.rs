@@ -1,4 +1,4 @@
 //! What the node reports about its traffic and processes: denials, flows, lists and captures.
 
-pub mod audit;
-pub mod inspection;
+pub(crate) mod audit;
+pub(crate) mod inspection;

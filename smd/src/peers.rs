@@ -278,7 +278,7 @@ impl StoredPeers {
     }
 
     /// Like [`Self::without`], and blocks the addresses of those nodes until a server sends its own list.
-    pub fn blocking(&self, is_revoked: impl Fn(u32) -> bool) -> Option<Self> {
+    pub(crate) fn blocking(&self, is_revoked: impl Fn(u32) -> bool) -> Option<Self> {
         let mut left = self.without(&is_revoked)?;
         let mut blocked = Vec::new();
         for node in self

@@ -2,9 +2,9 @@
 
 pub mod directory;
 mod lease;
-pub mod pending;
-pub mod rollback;
-pub mod selectors;
+pub(crate) mod pending;
+pub(crate) mod rollback;
+pub(crate) mod selectors;
 #[cfg(test)]
 mod tests;
 
@@ -15,15 +15,15 @@ use crate::peers::StoredPeers;
 
 /// What was on the disk when the manager started.
 #[derive(Debug, Default)]
-pub struct Stored {
+pub(crate) struct Stored {
     /// All changes of the policy signer set.
-    pub signers: v1::SignerChanges,
+    pub(crate) signers: v1::SignerChanges,
     /// The last good policy.
-    pub policy: Option<v1::PolicyBundle>,
+    pub(crate) policy: Option<v1::PolicyBundle>,
     /// The node map and the label keys.
-    pub peers: StoredPeers,
+    pub(crate) peers: StoredPeers,
     /// Audit events that no server had acknowledged.
-    pub audit: v1::AuditBatch,
+    pub(crate) audit: v1::AuditBatch,
     /// The rollback policy of an unconfirmed policy.
-    pub trial: Option<StoredRollback>,
+    pub(crate) trial: Option<StoredRollback>,
 }

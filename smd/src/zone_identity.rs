@@ -20,6 +20,6 @@ mod token;
 mod zone;
 
 pub(crate) use self::issuer::Conditions;
-pub use self::issuer::{Issuer, Svid};
-pub use self::refusal::Refusal;
+pub(crate) use self::issuer::{Issuer, Svid};
+pub(crate) use self::refusal::Refusal;
 pub(crate) use self::service::{Dependencies, Workload};

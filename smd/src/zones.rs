@@ -1,4 +1,4 @@
 //! Puts processes and containers into their zones, and reports those that are outside them.
 
-pub mod containers;
+pub(crate) mod containers;
 pub mod scan;

@@ -56,7 +56,7 @@ pub(super) struct LoadedMap {
 
 impl LoadedMap {
     /// Reports progress for each node, because a large map can take longer to load than the watchdog allows.
-    pub fn new(progress: Progress) -> Self {
+    pub(crate) fn new(progress: Progress) -> Self {
         Self {
             progress,
             ..Self::default()
@@ -65,7 +65,7 @@ impl LoadedMap {
 
     /// Brings the module's phase, transport, node map and keys to what is wanted. An entry that the module refuses is
     /// left out, and shows in [`Self::problems`].
-    pub fn load(
+    pub(crate) fn load(
         &mut self,
         kernel: &mut dyn Kernel,
         own: u32,
@@ -128,7 +128,7 @@ impl LoadedMap {
     }
 
     /// The error text for the node map entries that the last load left out; empty if there are none.
-    pub fn problems(&self) -> String {
+    pub(crate) fn problems(&self) -> String {
         let (shown, rest) = self.problems.split_at(self.problems.len().min(SHOWN));
         match rest.len() {
             0 => shown.join("; "),
@@ -138,7 +138,7 @@ impl LoadedMap {
 
     /// The nodes whose label keys this manager must request again, because the module has a key for them and the
     /// manager has none.
-    pub fn forgotten_contacts(&self) -> Vec<u32> {
+    pub(crate) fn forgotten_contacts(&self) -> Vec<u32> {
         self.forgotten.iter().copied().collect()
     }
 

@@ -21,7 +21,7 @@ use crate::runtime::service_link::ServerLink;
 
 /// An operation that the kernel thread runs on the module.
 #[derive(Clone, Debug)]
-pub enum Operation {
+pub(crate) enum Operation {
     /// Connects to the module and loads this node's state: configuration, signers, peers and the last good policy.
     BringUp {
         /// The policy signers.
@@ -43,7 +43,7 @@ pub enum Operation {
 
 /// The result of an operation.
 #[derive(Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The result of [`Operation::BringUp`].
     BroughtUp(Result<BroughtUp, OperationError>),
     /// The result of [`Operation::SetPeers`].
@@ -58,28 +58,28 @@ pub enum Outcome {
 
 /// The module's state after [`Operation::BringUp`].
 #[derive(Clone, Debug)]
-pub struct BroughtUp {
+pub(crate) struct BroughtUp {
     /// The module's status after the setup.
-    pub status: Status,
+    pub(crate) status: Status,
     /// The node map version and key epochs that were loaded; `None` if no peers were loaded.
-    pub taken: Option<Taken>,
+    pub(crate) taken: Option<Taken>,
     /// Whether this process got the management ScID only now, so that older sockets do not have it.
-    pub relabelled: bool,
+    pub(crate) relabelled: bool,
     /// Why the module refused the node's configuration or the policy signers.
-    pub configuration_fault: Option<String>,
+    pub(crate) configuration_fault: Option<String>,
     /// Why the module refused the node map or the keys.
-    pub peers_fault: Option<String>,
+    pub(crate) peers_fault: Option<String>,
     /// Why the module refused the last good policy.
-    pub policy_fault: Option<String>,
+    pub(crate) policy_fault: Option<String>,
 }
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OperationError {
+pub(crate) struct OperationError {
     /// The module is no longer reachable, and has to be set up again.
-    pub gone: bool,
+    pub(crate) gone: bool,
     /// The error message for the log and the servers.
-    pub message: String,
+    pub(crate) message: String,
 }
 
 impl From<NetlinkError> for OperationError {
@@ -98,7 +98,7 @@ impl From<NetlinkError> for OperationError {
 }
 
 /// Runs operations on the module, and holds the connection to it.
-pub struct Executor {
+pub(crate) struct Executor {
     access: Arc<dyn KernelAccess>,
     kernel: Option<Box<dyn Kernel>>,
     identity: Identity,
@@ -113,7 +113,7 @@ pub struct Executor {
 
 impl Executor {
     /// An executor that is not yet connected to the module.
-    pub fn new(access: Arc<dyn KernelAccess>, identity: Identity) -> Self {
+    pub(crate) fn new(access: Arc<dyn KernelAccess>, identity: Identity) -> Self {
         Self {
             access,
             kernel: None,
@@ -158,7 +158,7 @@ impl Executor {
     }
 
     /// The outcome of an operation that panicked. The module is then set up again.
-    pub fn died(&mut self, operation: Operation) -> Outcome {
+    pub(crate) fn died(&mut self, operation: Operation) -> Outcome {
         self.kernel = None;
         let fault = OperationError {
             gone: true,
@@ -174,7 +174,7 @@ impl Executor {
     }
 
     /// Runs an operation. Blocks.
-    pub fn run(&mut self, operation: Operation) -> Outcome {
+    pub(crate) fn run(&mut self, operation: Operation) -> Outcome {
         let outcome = match operation {
             Operation::BringUp {
                 signers,

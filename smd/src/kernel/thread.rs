@@ -8,13 +8,13 @@ use crate::kernel::operations::{Executor, Operation, Outcome};
 use crate::runtime::supervisor::Service;
 
 /// The thread that talks to the kernel, one operation after the other.
-pub struct KernelThread {
+pub(crate) struct KernelThread {
     operations: std::sync::mpsc::Sender<Operation>,
-    pub outcomes: mpsc::Receiver<Outcome>,
+    pub(crate) outcomes: mpsc::Receiver<Outcome>,
 }
 
 impl KernelThread {
-    pub fn start(mut operator: Executor, service: Service) -> io::Result<Self> {
+    pub(crate) fn start(mut operator: Executor, service: Service) -> io::Result<Self> {
         let (operations, waiting) = std::sync::mpsc::channel::<Operation>();
         let (done, outcomes) = mpsc::channel(1);
         thread::Builder::new()
@@ -35,7 +35,7 @@ impl KernelThread {
     }
 
     /// Queues an operation. The state machine starts one at a time, so the queue holds at most one.
-    pub fn start_operation(&self, operation: Operation) {
+    pub(crate) fn start_operation(&self, operation: Operation) {
         if self.operations.send(operation).is_err() {
             tracing::error!("the kernel thread has exited");
         }

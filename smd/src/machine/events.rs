@@ -17,7 +17,7 @@ use crate::zones::scan::Scanned;
 /// An input of the state machine.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "events are never queued")]
-pub enum Event {
+pub(crate) enum Event {
     /// The manager starts.
     Started(Stored),
     /// A kernel operation has finished.
@@ -57,7 +57,7 @@ pub enum Event {
 
 /// An output of the state machine, which the driver executes.
 #[derive(Debug)]
-pub enum Action {
+pub(crate) enum Action {
     /// Run a kernel operation, and report its outcome.
     Operate(Operation),
     /// Subscribe to the kernel's events again, and reopen the sockets for other managers.

@@ -9,7 +9,7 @@ use crate::runtime::time::Now;
 
 /// The remaining time of the lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Lease {
+pub(crate) enum Lease {
     /// A server is connected, or the other nodes are trusted without a time limit.
     #[default]
     Held,
@@ -21,7 +21,7 @@ pub enum Lease {
 
 impl Lease {
     /// Updates the lease. `length` is how long the other nodes are trusted without a server; zero means no limit.
-    pub fn note(&mut self, connected: bool, length: Duration, now: Now) {
+    pub(crate) fn note(&mut self, connected: bool, length: Duration, now: Now) {
         *self = match *self {
             _ if connected || length.is_zero() => Self::Held,
             Self::Held => Self::Until(now.since_boot.saturating_add(length)),
@@ -30,7 +30,7 @@ impl Lease {
     }
 
     /// Whether the lease expires now. Returns true only once for each expiry.
-    pub fn runs_out(&mut self, now: Now) -> bool {
+    pub(crate) fn runs_out(&mut self, now: Now) -> bool {
         let over = matches!(*self, Self::Until(end) if now.since_boot >= end);
         if over {
             *self = Self::Over;
@@ -39,7 +39,7 @@ impl Lease {
     }
 
     /// The remaining time of the lease; `None` if it is not counting down.
-    pub fn left(&self, now: Now) -> Option<Duration> {
+    pub(crate) fn left(&self, now: Now) -> Option<Duration> {
         match self {
             Self::Held => None,
             Self::Until(end) => Some(end.saturating_sub(now.since_boot)),
@@ -48,7 +48,7 @@ impl Lease {
     }
 
     /// When the lease expires, if it is counting down.
-    pub fn next(&self, now: Now) -> Option<Instant> {
+    pub(crate) fn next(&self, now: Now) -> Option<Instant> {
         match self {
             Self::Until(_) => now.at.checked_add(self.left(now)?),
             _ => None,

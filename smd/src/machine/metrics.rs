@@ -7,7 +7,7 @@ use crate::runtime::metrics::{KernelCounter, Metrics};
 
 impl Metrics {
     /// Updates the metrics from the state machine.
-    pub fn show(&self, machine: &Machine) {
+    pub(crate) fn show(&self, machine: &Machine) {
         self.connected.set(machine.is_connected().into());
         self.queued.set(signed(machine.queued_events() as u64));
         self.not_stored

@@ -10,7 +10,7 @@ use crate::zones::scan::Scanned;
 
 impl Machine {
     /// The node's current state, as it is reported to a server.
-    pub fn report(&self) -> v1::State {
+    pub(crate) fn report(&self) -> v1::State {
         let status = self.status();
         let Errors {
             kernel,

@@ -141,14 +141,14 @@ impl Machine {
     }
 
     /// Whether a server is connected and there is a message to send to it.
-    pub fn has_outgoing(&self) -> bool {
+    pub(crate) fn has_outgoing(&self) -> bool {
         matches!(self.link, Link::Up)
             && (self.report_due || self.unusable.is_some() || self.queue.has_next())
     }
 
     /// The next message to the server: the state report first, then a request for a full policy, then alarms, then other
     /// events.
-    pub fn next_outgoing(&mut self) -> Option<FromManager> {
+    pub(crate) fn next_outgoing(&mut self) -> Option<FromManager> {
         if !matches!(self.link, Link::Up) {
             return None;
         }

@@ -2,5 +2,5 @@
 
 pub(crate) mod connection;
 pub(crate) mod gossip;
-pub mod relay;
+pub(crate) mod relay;
 mod zone_reports;

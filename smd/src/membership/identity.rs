@@ -1,6 +1,6 @@
 //! The node's identity: enrolment, attestation and certificates.
 
-pub mod addresses;
+pub(crate) mod addresses;
 mod cloud;
 pub mod join;
 pub mod membership;

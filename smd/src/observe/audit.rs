@@ -14,9 +14,9 @@ mod queue;
 mod recorder;
 
 pub(crate) use self::collector::Collector;
-pub use self::event::message;
+pub(crate) use self::event::message;
 pub(crate) use self::limits::Limits;
-pub use self::listener::Listener;
-pub use self::owners::Ends;
-pub use self::queue::{ALARMS, QUEUE, Queue};
-pub use self::recorder::Collected;
+pub(crate) use self::listener::Listener;
+pub(crate) use self::owners::Ends;
+pub(crate) use self::queue::{ALARMS, QUEUE, Queue};
+pub(crate) use self::recorder::Collected;

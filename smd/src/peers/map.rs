@@ -177,7 +177,7 @@ impl NodeMap {
     }
 
     /// A node's addresses and routed networks.
-    pub fn prefixes(&self, snid: u32) -> impl Iterator<Item = IpNet> {
+    pub(crate) fn prefixes(&self, snid: u32) -> impl Iterator<Item = IpNet> {
         let addresses = self.nodes.get(&snid).into_iter().flatten();
         let networks = self.networks.get(&snid).into_iter().flatten();
         addresses.copied().map(IpNet::from).chain(networks.copied())

@@ -21,20 +21,20 @@ use self::mesh::MeshMetrics;
 
 /// The label of the metrics of an internal service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ServiceLabel {
+pub(crate) struct ServiceLabel {
     pub(crate) service: &'static str,
 }
 
 /// A counter of the module.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct KernelCounter {
+pub(crate) struct KernelCounter {
     /// The counter's name, as the module reports it.
-    pub name: String,
+    pub(crate) name: String,
 }
 
 /// The metrics of a manager.
 #[derive(Debug, Default)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     pub(crate) connected: Gauge,
     pub(crate) module: Gauge,
     pub(crate) enforcing: Gauge,
@@ -51,19 +51,19 @@ pub struct Metrics {
     pub(crate) unconfined: Gauge,
     pub(crate) scan_failed: Gauge,
     /// Running processes that were moved into their zones.
-    pub adopted: Counter,
+    pub(crate) adopted: Counter,
     /// Expiry of the node's certificate, in seconds since 1970.
-    pub certificate_ends: Gauge,
+    pub(crate) certificate_ends: Gauge,
     /// Renewals of the node's certificate.
-    pub renewals: Counter,
+    pub(crate) renewals: Counter,
     /// Failed attempts to renew the node's certificate.
-    pub renewals_failed: Counter,
+    pub(crate) renewals_failed: Counter,
     /// Policies relayed to other managers.
-    pub policies_relayed: Counter,
+    pub(crate) policies_relayed: Counter,
     /// 1 for each internal service that is running.
-    pub services: Family<ServiceLabel, Gauge>,
+    pub(crate) services: Family<ServiceLabel, Gauge>,
     /// How often each internal service has crashed.
-    pub service_deaths: Family<ServiceLabel, Counter>,
+    pub(crate) service_deaths: Family<ServiceLabel, Counter>,
     pub(crate) mesh: MeshMetrics,
     pub(crate) identity: IdentityMetrics,
     pub(crate) containers: ContainerMetrics,
@@ -73,7 +73,7 @@ pub struct Metrics {
 
 impl Metrics {
     /// Creates the metrics, and the registry that exports them.
-    pub fn new() -> (Arc<Self>, Registry) {
+    pub(crate) fn new() -> (Arc<Self>, Registry) {
         let metrics = Arc::new(Self::default());
         let mut registry = Registry::with_prefix("dsi_smd");
         registry.register(

@@ -19,17 +19,17 @@ const REPORTS: usize = 16;
 
 /// The part of the manager's state that services follow.
 #[derive(Clone, Debug, Default)]
-pub struct NodeState {
+pub(crate) struct NodeState {
     /// The newest node map and keys.
-    pub peers: Option<Arc<Peers>>,
+    pub(crate) peers: Option<Arc<Peers>>,
     /// The last policy that the module accepted.
-    pub policy: Option<Arc<VerifiedPolicy>>,
+    pub(crate) policy: Option<Arc<VerifiedPolicy>>,
     /// Identifies the loaded module, once it is configured. It changes when the module is reloaded.
-    pub module: Option<u64>,
+    pub(crate) module: Option<u64>,
     /// Version of the node map that the module has.
-    pub loaded_version: u64,
+    pub(crate) loaded_version: u64,
     /// Whether the module has loaded the node map and keys in `peers`.
-    pub has_loaded_peers: bool,
+    pub(crate) has_loaded_peers: bool,
 }
 
 impl NodeState {
@@ -58,7 +58,7 @@ impl PartialEq for NodeState {
 
 /// What the server side of a [`ServiceLink`] delivers.
 #[derive(Debug)]
-pub enum LinkEvent {
+pub(crate) enum LinkEvent {
     /// There is a new connection to a server that accepts reports. The server has none of this node's reports yet.
     Connected,
     /// The server requests measurements of the paths to other nodes.
@@ -131,17 +131,17 @@ impl ServiceLinks {
 
 /// A service's link to the rest of the manager. A `select!` can wait on all fields at once.
 #[derive(Clone)]
-pub struct ServiceLink {
+pub(crate) struct ServiceLink {
     /// The node's state. It signals only real changes.
-    pub state: watch::Receiver<NodeState>,
+    pub(crate) state: watch::Receiver<NodeState>,
     /// The networks that exist only inside this node, such as its containers'.
-    pub private_networks: watch::Receiver<Vec<IpNet>>,
+    pub(crate) private_networks: watch::Receiver<Vec<IpNet>>,
     /// Exchanges messages with the server.
-    pub server: ServerLink,
+    pub(crate) server: ServerLink,
 }
 
 /// A service's link to the server.
-pub struct ServerLink {
+pub(crate) struct ServerLink {
     service: &'static str,
     connection: watch::Receiver<bool>,
     reports: watch::Sender<VecDeque<from_manager::Body>>,
@@ -163,7 +163,7 @@ impl Clone for ServerLink {
 
 impl ServerLink {
     /// Waits for the next event. A connection that predates the link counts as new. Cancel-safe.
-    pub async fn next(&mut self) -> LinkEvent {
+    pub(crate) async fn next(&mut self) -> LinkEvent {
         loop {
             tokio::select! {
                 biased;
@@ -183,7 +183,7 @@ impl ServerLink {
 
     /// Queues a message on the current connection, and never blocks. Without a connection to a server that accepts
     /// reports the message is dropped, so send it again after [`LinkEvent::Connected`].
-    pub fn send(&self, body: from_manager::Body) {
+    pub(crate) fn send(&self, body: from_manager::Body) {
         // A request for label keys is always sent, because a server may hand out keys on demand before all servers
         // accept reports.
         if !*self.connection.borrow() && !matches!(body, from_manager::Body::Contacts(_)) {
@@ -202,7 +202,7 @@ impl ServerLink {
     }
 
     /// Sets this service's part of the node's error, which `dsictl status` shows. Empty text clears it.
-    pub fn set_error(&self, text: impl Into<String>) {
+    pub(crate) fn set_error(&self, text: impl Into<String>) {
         let text = text.into();
         self.errors.send_if_modified(|errors| {
             let current = errors.entry(self.service).or_default();

@@ -12,10 +12,10 @@ use tokio::task::JoinSet;
 use crate::runtime::metrics::{Metrics, ServiceLabel};
 
 /// The pause between a service's crash and its restart.
-pub const PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 
 /// An internal service. The metrics show it as up until this is dropped.
-pub struct Service {
+pub(crate) struct Service {
     name: ServiceLabel,
     metrics: Arc<Metrics>,
     progress: Progress,
@@ -23,11 +23,11 @@ pub struct Service {
 
 /// A service that runs in its own task. Dropping the handle stops it. The default handle has no service.
 #[derive(Default)]
-pub struct ServiceHandle(JoinSet<()>);
+pub(crate) struct ServiceHandle(JoinSet<()>);
 
 impl Service {
     /// Registers a running service of this name in the metrics.
-    pub fn announce(service: &'static str, metrics: &Arc<Metrics>) -> Self {
+    pub(crate) fn announce(service: &'static str, metrics: &Arc<Metrics>) -> Self {
         tracing::debug!(service, "starting an internal service");
         let (name, metrics) = (ServiceLabel { service }, metrics.clone());
         metrics.services.get_or_create(&name).inc();
@@ -52,7 +52,7 @@ impl Service {
     }
 
     /// Logs and counts a crash of the service. The caller restarts it.
-    pub fn died(&self) {
+    pub(crate) fn died(&self) {
         tracing::error!(
             service = self.name.service,
             "an internal service crashed and is being restarted; this is a bug in smd"
@@ -61,13 +61,13 @@ impl Service {
     }
 
     /// Runs `work` on this thread; `None` if it panics.
-    pub fn guard<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+    pub(crate) fn guard<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let done = catch_unwind(AssertUnwindSafe(work));
         done.inspect_err(|_| self.died()).ok()
     }
 
     /// Runs the future that `start` returns in a task, and starts a new one whenever it panics.
-    pub fn keep<F>(self, start: impl Fn() -> F + Send + 'static) -> ServiceHandle
+    pub(crate) fn keep<F>(self, start: impl Fn() -> F + Send + 'static) -> ServiceHandle
     where
         F: Future<Output = ()> + Send + 'static,
     {

@@ -79,7 +79,7 @@ impl Directory {
     }
 
     /// Seals the keys that were written before the directory had a seal.
-    pub fn seal_up(&self) -> Result<(), FileError> {
+    pub(crate) fn seal_up(&self) -> Result<(), FileError> {
         secrets::seal_up(
             self.path(),
             &[
@@ -107,7 +107,7 @@ impl Directory {
     }
 
     /// Stores the identity and credentials of a node that has joined.
-    pub fn save_identity(
+    pub(crate) fn save_identity(
         &self,
         identity: &Identity,
         credentials: &ClientCredentials,
@@ -164,7 +164,7 @@ impl Directory {
     }
 
     /// Stores the key with which the node is about to join. `token` identifies the join token, and is not secret.
-    pub fn save_joining(&self, token: &str, key: &PrivateKey) -> Result<(), FileError> {
+    pub(crate) fn save_joining(&self, token: &str, key: &PrivateKey) -> Result<(), FileError> {
         files::create_private_directory(self.path())?;
         let text = Zeroizing::new([token, "\n", &key.to_pem()].concat());
         secrets::write(&self.path().join(JOINING), text.as_bytes())
@@ -177,7 +177,7 @@ impl Directory {
     }
 
     /// Stores the node's secondary CA.
-    pub fn save_secondary(&self, ca: &Authority) -> Result<(), FileError> {
+    pub(crate) fn save_secondary(&self, ca: &Authority) -> Result<(), FileError> {
         let both = ca.key().to_pem_with(ca.certificate_der());
         secrets::write(&self.path().join(SECONDARY), both.as_bytes())
     }
@@ -229,7 +229,7 @@ impl Directory {
     }
 
     /// Stores the cluster's root certificates.
-    pub fn save_roots(&self, ca_der: &[u8]) -> Result<(), FileError> {
+    pub(crate) fn save_roots(&self, ca_der: &[u8]) -> Result<(), FileError> {
         files::write_public(
             &self.path().join(CA),
             dsi_pki::certificate_pem(ca_der).as_bytes(),
@@ -237,7 +237,10 @@ impl Directory {
     }
 
     /// Stores the node's certificate and key, replacing the previous ones.
-    pub fn save_credentials(&self, credentials: &ClientCredentials) -> Result<(), FileError> {
+    pub(crate) fn save_credentials(
+        &self,
+        credentials: &ClientCredentials,
+    ) -> Result<(), FileError> {
         if let Some(own) = &credentials.own {
             let certificate = dsi_pki::certificate_pem(&own.certificate_der);
             let both = own.key.to_pem_with(&own.certificate_der);
@@ -256,7 +259,7 @@ impl Directory {
     }
 
     /// Stores the server addresses, if they have changed.
-    pub fn save_servers(&self, servers: &[ServerAddress]) -> Result<(), PersistError> {
+    pub(crate) fn save_servers(&self, servers: &[ServerAddress]) -> Result<(), PersistError> {
         let node = self.identity()?.node;
         if node.servers != servers {
             self.save_node(&NodeDescription {
@@ -273,7 +276,7 @@ impl Directory {
     }
 
     /// Stores the selectors of the last good policy, if they have changed.
-    pub fn save_selectors(&self, selectors: &BTreeSet<Selector>) -> Result<(), FileError> {
+    pub(crate) fn save_selectors(&self, selectors: &BTreeSet<Selector>) -> Result<(), FileError> {
         if self.selectors().ok().flatten().as_ref() == Some(selectors) {
             return Ok(());
         }
@@ -302,7 +305,7 @@ impl Directory {
     }
 
     /// Deletes the rollback policy. If it reappears after a crash, it is no newer than the stored policy and has no effect.
-    pub fn remove_rollback(&self) -> std::io::Result<()> {
+    pub(crate) fn remove_rollback(&self) -> std::io::Result<()> {
         match std::fs::remove_file(self.path().join(ROLLBACK)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -310,7 +313,7 @@ impl Directory {
     }
 
     /// Stores all changes of the signers since the anchor.
-    pub fn save_signers(&self, changes: &SignerChanges) -> Result<(), FileError> {
+    pub(crate) fn save_signers(&self, changes: &SignerChanges) -> Result<(), FileError> {
         files::write_private(&self.path().join(SIGNERS), &changes.encode_to_vec())
     }
 
@@ -320,7 +323,7 @@ impl Directory {
     }
 
     /// Stores the node map and the keys.
-    pub fn save_peers(&self, peers: &StoredPeers) -> Result<(), FileError> {
+    pub(crate) fn save_peers(&self, peers: &StoredPeers) -> Result<(), FileError> {
         secrets::write(
             &self.path().join(PEERS),
             &Zeroizing::new(peers.encode_to_vec()),
@@ -333,13 +336,13 @@ impl Directory {
     }
 
     /// Stores the audit events that no server has acknowledged.
-    pub fn save_audit(&self, left: &AuditBatch) -> Result<(), FileError> {
+    pub(crate) fn save_audit(&self, left: &AuditBatch) -> Result<(), FileError> {
         files::write_private(&self.path().join(AUDIT), &left.encode_to_vec())
     }
 
     /// Reads and deletes the audit events that the manager's previous run has stored. They are lost if this run ends without
     /// sending or storing them.
-    pub fn take_audit(&self) -> Result<Option<AuditBatch>, PersistError> {
+    pub(crate) fn take_audit(&self) -> Result<Option<AuditBatch>, PersistError> {
         let left = self.load(AUDIT, MAX_AUDIT);
         // Delete the file even if it is unreadable, because it will not become readable later.
         let _ = std::fs::remove_file(self.path().join(AUDIT));

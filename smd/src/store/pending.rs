@@ -9,7 +9,7 @@ use std::time::Instant;
 
 /// A part of the state that has its own file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum StateFile {
+pub(crate) enum StateFile {
     /// The last good policy.
     Policy,
     /// All changes of the policy signers.
@@ -30,7 +30,7 @@ impl fmt::Display for StateFile {
 
 /// The state files that are not written yet, and when to retry.
 #[derive(Debug, Default)]
-pub struct PendingWrites {
+pub(crate) struct PendingWrites {
     /// The unwritten files, each with its last error. The error is empty if the write has not failed.
     lacking: BTreeMap<StateFile, String>,
     attempts: u32,
@@ -39,7 +39,7 @@ pub struct PendingWrites {
 
 impl PendingWrites {
     /// Records that a write is starting. The file counts as unwritten until the write succeeds.
-    pub fn begin(&mut self, kept: StateFile) {
+    pub(crate) fn begin(&mut self, kept: StateFile) {
         self.lacking.entry(kept).or_default();
     }
 
@@ -50,7 +50,7 @@ impl PendingWrites {
     }
 
     /// Records a successful write. Returns whether an earlier write of the file had failed.
-    pub fn succeed(&mut self, kept: StateFile) -> bool {
+    pub(crate) fn succeed(&mut self, kept: StateFile) -> bool {
         let fault = self.lacking.remove(&kept);
         if self.lacking.is_empty() {
             *self = Self::default();
@@ -59,14 +59,14 @@ impl PendingWrites {
     }
 
     /// Records a failed write, and schedules a retry at `retry` unless one is scheduled. Returns whether the error is new.
-    pub fn fail(&mut self, kept: StateFile, fault: String, retry: Instant) -> bool {
+    pub(crate) fn fail(&mut self, kept: StateFile, fault: String, retry: Instant) -> bool {
         self.retry.get_or_insert(retry);
         let former = self.lacking.insert(kept, fault);
         former.as_ref() != self.lacking.get(&kept)
     }
 
     /// The files whose write is due now.
-    pub fn due(&mut self, now: Instant) -> Vec<StateFile> {
+    pub(crate) fn due(&mut self, now: Instant) -> Vec<StateFile> {
         if self.retry.take_if(|retry| now >= *retry).is_none() {
             return Vec::new();
         }
@@ -75,22 +75,22 @@ impl PendingWrites {
     }
 
     /// When the next write is due.
-    pub fn next(&self) -> Option<Instant> {
+    pub(crate) fn next(&self) -> Option<Instant> {
         self.retry
     }
 
     /// The number of retries since all files were last up to date.
-    pub fn attempts(&self) -> u32 {
+    pub(crate) fn attempts(&self) -> u32 {
         self.attempts
     }
 
     /// Whether the file's current contents are not yet on disk.
-    pub fn lacks(&self, kept: StateFile) -> bool {
+    pub(crate) fn lacks(&self, kept: StateFile) -> bool {
         self.lacking.contains_key(&kept)
     }
 
     /// One message for each file whose write has failed, with the reason.
-    pub fn faults(&self) -> Vec<String> {
+    pub(crate) fn faults(&self) -> Vec<String> {
         let faults = self.lacking.iter().filter(|(_, fault)| !fault.is_empty());
         faults
             .map(|(kept, fault)| format!("{kept} could not be stored: {fault}"))

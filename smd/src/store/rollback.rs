@@ -30,20 +30,20 @@ pub struct StoredRollback {
 
 /// The rollback policy of an unconfirmed policy, and when it is due.
 #[derive(Clone, Debug)]
-pub struct PendingRollback {
+pub(crate) struct PendingRollback {
     /// The version of the policy that requires confirmation.
-    pub version: u64,
+    pub(crate) version: u64,
     /// The verified rollback policy, which has a higher version. It is installed if no confirmation arrives.
-    pub way_back: Arc<VerifiedPolicy>,
+    pub(crate) way_back: Arc<VerifiedPolicy>,
     /// The deadline, as time since boot. It is zero if it was set in another boot.
-    pub deadline: Duration,
+    pub(crate) deadline: Duration,
     /// The earliest time for the next attempt, after the kernel has refused the rollback policy.
-    pub retry: Option<Instant>,
+    pub(crate) retry: Option<Instant>,
 }
 
 impl PendingRollback {
     /// A rollback that is due `left_ms` from now.
-    pub fn new(version: u64, way_back: Arc<VerifiedPolicy>, left_ms: u64, now: Now) -> Self {
+    pub(crate) fn new(version: u64, way_back: Arc<VerifiedPolicy>, left_ms: u64, now: Now) -> Self {
         let left = Duration::from_millis(left_ms).min(MAX_CONFIRM);
         Self {
             version,
@@ -54,7 +54,7 @@ impl PendingRollback {
     }
 
     /// Converts the rollback to the form that is stored on disk.
-    pub fn stored(&self, boot: &str) -> StoredRollback {
+    pub(crate) fn stored(&self, boot: &str) -> StoredRollback {
         StoredRollback {
             version: self.version,
             way_back: Some(self.way_back.bundle().clone()),
@@ -64,7 +64,7 @@ impl PendingRollback {
     }
 
     /// The deadline of a stored rollback, as time since the current boot.
-    pub fn deadline(stored: &StoredRollback, boot: &str, now: Now) -> Duration {
+    pub(crate) fn deadline(stored: &StoredRollback, boot: &str, now: Now) -> Duration {
         if stored.boot != boot {
             return Duration::ZERO;
         }
@@ -73,17 +73,17 @@ impl PendingRollback {
     }
 
     /// Whether the confirmation deadline has passed.
-    pub fn is_over(&self, now: Now) -> bool {
+    pub(crate) fn is_over(&self, now: Now) -> bool {
         now.since_boot >= self.deadline
     }
 
     /// Whether the rollback policy should be installed now.
-    pub fn is_due(&self, now: Now) -> bool {
+    pub(crate) fn is_due(&self, now: Now) -> bool {
         self.is_over(now) && self.retry.is_none_or(|retry| now.at >= retry)
     }
 
     /// When the rollback policy is next due to be installed.
-    pub fn next(&self, now: Now) -> Instant {
+    pub(crate) fn next(&self, now: Now) -> Instant {
         let over = now.at + self.deadline.saturating_sub(now.since_boot);
         self.retry.map_or(over, |retry| retry.max(over))
     }

@@ -18,17 +18,17 @@ const SHORTEST_RENEWAL: Duration = Duration::from_millis(500);
 
 /// An X509-SVID without its key.
 #[derive(Clone, Debug)]
-pub struct Svid {
+pub(crate) struct Svid {
     /// The zone's SPIFFE ID.
-    pub spiffe_id: String,
+    pub(crate) spiffe_id: String,
     /// The leaf, followed by this node's CA.
-    pub chain_der: Vec<Vec<u8>>,
+    pub(crate) chain_der: Vec<Vec<u8>>,
     /// The roots of the zone's trust domain.
-    pub roots_der: Vec<Vec<u8>>,
+    pub(crate) roots_der: Vec<Vec<u8>>,
     /// When to replace the SVID: at about half of its lifetime.
-    pub renew_at: SystemTime,
+    pub(crate) renew_at: SystemTime,
     /// When the certificate expires.
-    pub expires: SystemTime,
+    pub(crate) expires: SystemTime,
 }
 
 /// The part of the manager's state that decides who gets an identity.
@@ -51,7 +51,7 @@ impl PartialEq for Conditions {
 
 /// Issues the identities of this node's zones, without a server.
 #[derive(Clone)]
-pub struct Issuer {
+pub(crate) struct Issuer {
     node: SnId,
     clock: Clock,
     conditions: watch::Sender<Conditions>,
@@ -80,7 +80,7 @@ impl Issuer {
     ///
     /// # Errors
     /// The reason for the refusal. See [`Refusal::is_denial`].
-    pub fn check(&self, scid: u32) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, scid: u32) -> Result<(), Refusal> {
         self.admit(scid).map(drop)
     }
 
@@ -88,7 +88,7 @@ impl Issuer {
     ///
     /// # Errors
     /// As [`Self::check`], or this node has no valid CA for the zone.
-    pub fn certify(&self, scid: u32, key: &impl SubjectKey) -> Result<Svid, Refusal> {
+    pub(crate) fn certify(&self, scid: u32, key: &impl SubjectKey) -> Result<Svid, Refusal> {
         self.issue(&self.admit(scid)?.1, key)
     }
 
@@ -106,7 +106,7 @@ impl Issuer {
     }
 
     /// Signals every change that may alter a result of [`Self::check`] or [`Self::certify`].
-    pub fn changes(&self) -> watch::Receiver<()> {
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 

@@ -6,7 +6,7 @@ use tonic::Status;
 
 /// Why a caller gets no identity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     /// The caller is in the default or the management zone.
     #[error(
         "this process is not in a zone, so it has no identity; add a <workload> that selects it to a <zone> of the policy"
@@ -52,7 +52,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// Whether the caller must stop using its identity. After any other refusal, what it has stays valid.
-    pub fn is_denial(&self) -> bool {
+    pub(crate) fn is_denial(&self) -> bool {
         matches!(self, Self::NoZone | Self::Policy(_) | Self::NotHosted(_))
     }
 

@@ -20,6 +20,6 @@ mod workloads;
 
 pub use self::process::{Listeners, Process, Processes, ScanError};
 pub(crate) use self::scanner::{Scanner, ZoneLink};
-pub use self::system::ProcFs;
+pub(crate) use self::system::ProcFs;
 pub(crate) use self::worker::ScanTarget;
-pub use self::worker::Scanned;
+pub(crate) use self::worker::Scanned;

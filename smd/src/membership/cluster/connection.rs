@@ -32,7 +32,7 @@ type Reports = (ZoneLink, watch::Receiver<Reported>, Arc<Pods>);
 /// What a connection reports to the driver.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "most events are messages")]
-pub enum ConnectionEvent {
+pub(crate) enum ConnectionEvent {
     /// The server addresses for the next connection.
     Servers(Vec<ServerAddress>),
     /// The stream to the server is open.
@@ -44,11 +44,11 @@ pub enum ConnectionEvent {
 }
 
 /// A connection to a server, or an attempt to connect. Dropping it closes it.
-pub struct Connection {
+pub(crate) struct Connection {
     /// Messages to the server.
-    pub outgoing: mpsc::Sender<FromManager>,
+    pub(crate) outgoing: mpsc::Sender<FromManager>,
     /// Events of the connection. The last is [`ConnectionEvent::Ended`].
-    pub heard: mpsc::Receiver<ConnectionEvent>,
+    pub(crate) heard: mpsc::Receiver<ConnectionEvent>,
     /// The server's inspection requests, which end with the connection.
     pub(crate) requests: Requests,
     task: AbortHandle,

@@ -33,35 +33,35 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The part of the manager's state that gossip needs.
 #[derive(Default)]
-pub struct GossipState {
+pub(crate) struct GossipState {
     /// The nodes that may be queried; `None` while a server is connected.
-    pub others: Option<Arc<Peers>>,
+    pub(crate) others: Option<Arc<Peers>>,
     /// The revocations that this manager serves.
-    pub revocations: Option<Revocations>,
+    pub(crate) revocations: Option<Revocations>,
 }
 
 /// The service that requests and serves revocations.
 #[derive(Clone)]
-pub struct Gossip {
+pub(crate) struct Gossip {
     /// The TCP port on which all managers exchange revocations.
-    pub port: u16,
+    pub(crate) port: u16,
     /// This node's SnID and cluster.
-    pub node: NodeDescription,
+    pub(crate) node: NodeDescription,
     /// The node's directory, which has the root certificates.
-    pub directory: Directory,
+    pub(crate) directory: Directory,
     /// The wall clock, for verifying revocations.
-    pub clock: Clock,
+    pub(crate) clock: Clock,
     /// The pause between two rounds of queries.
-    pub pause: Duration,
+    pub(crate) pause: Duration,
     /// The manager's current peers and revocations.
-    pub known: watch::Receiver<GossipState>,
+    pub(crate) known: watch::Receiver<GossipState>,
     /// Passes verified revocations to the driver.
-    pub heard: mpsc::Sender<Revocations>,
+    pub(crate) heard: mpsc::Sender<Revocations>,
 }
 
 impl Gossip {
     /// Queries other managers and answers their queries. Never returns.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         tokio::join!(self.answer(), self.ask());
     }
 

@@ -90,27 +90,27 @@ pub(crate) async fn fetch(
 /// The policy that the relay serves, and the nodes that may fetch it.
 #[derive(Default)]
 pub(crate) struct RelayState {
-    pub policy: Option<Arc<VerifiedPolicy>>,
-    pub peers: Option<Arc<Peers>>,
+    pub(crate) policy: Option<Arc<VerifiedPolicy>>,
+    pub(crate) peers: Option<Arc<Peers>>,
 }
 
 /// The service that relays policies to other managers.
 #[derive(Clone)]
 pub(crate) struct Relay {
-    pub address: SocketAddr,
-    pub cluster: Uuid,
-    pub directory: Directory,
-    pub servers: watch::Receiver<Vec<ServerAddress>>,
-    pub stock: watch::Receiver<RelayState>,
-    pub clock: Clock,
+    pub(crate) address: SocketAddr,
+    pub(crate) cluster: Uuid,
+    pub(crate) directory: Directory,
+    pub(crate) servers: watch::Receiver<Vec<ServerAddress>>,
+    pub(crate) stock: watch::Receiver<RelayState>,
+    pub(crate) clock: Clock,
     /// The pause before the relay tries again after it has failed to start.
-    pub pause: Duration,
-    pub metrics: Arc<Metrics>,
+    pub(crate) pause: Duration,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 impl Relay {
     /// Serves policies, and starts again after a failure. Never returns.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let (mut last_error, mut pause) = (String::new(), self.pause);
         loop {
             let failure = self.serve().await.err();

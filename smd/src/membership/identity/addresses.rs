@@ -11,18 +11,18 @@ use crate::network::interfaces::rtnetlink;
 
 /// An address of this machine that is neither link-local nor temporary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LocalAddress {
+pub(crate) struct LocalAddress {
     /// The index of the address's interface.
-    pub interface: u32,
+    pub(crate) interface: u32,
     /// The IPv4 or IPv6 address, without a prefix length.
-    pub address: IpAddr,
+    pub(crate) address: IpAddr,
 }
 
 /// This machine's stable addresses.
 ///
 /// # Errors
 /// The kernel cannot be queried.
-pub fn here() -> io::Result<Vec<LocalAddress>> {
+pub(crate) fn here() -> io::Result<Vec<LocalAddress>> {
     let passing = AddressHeaderFlags::Deprecated | AddressHeaderFlags::Tentative;
     let all = rtnetlink::addresses()?.into_iter();
     let stable = all.filter(|it| !it.is_temporary() && !it.flags.intersects(passing));
@@ -34,7 +34,7 @@ pub fn here() -> io::Result<Vec<LocalAddress>> {
 }
 
 /// The addresses in `own` whose IP version is missing from `named`, and whose interface has an address in `named`.
-pub fn left_out(own: &[LocalAddress], named: &[IpAddr]) -> Vec<IpAddr> {
+pub(crate) fn left_out(own: &[LocalAddress], named: &[IpAddr]) -> Vec<IpAddr> {
     let is_missing = |address: &IpAddr| {
         named
             .iter()

@@ -60,15 +60,15 @@ pub(super) struct Inventory {
     links: BTreeMap<u32, (Link, Role)>,
     addresses: Vec<Address>,
     /// Whether pods that have a route each are claimed one by one, and not reported for the node map.
-    pub lists_pods: bool,
+    pub(crate) lists_pods: bool,
     /// Whether the leader has granted all of those. They then are no private networks, whose changes invalidate all caches.
-    pub knows_pods: bool,
-    pub has_calico_maps: bool,
+    pub(crate) knows_pods: bool,
+    pub(crate) has_calico_maps: bool,
 }
 
 impl Inventory {
     /// Assigns each device its role. A device with one of the `known` addresses is reported, whatever its kind.
-    pub fn new(links: Vec<Link>, addresses: Vec<Address>, known: &[IpAddr]) -> Self {
+    pub(crate) fn new(links: Vec<Link>, addresses: Vec<Address>, known: &[IpAddr]) -> Self {
         let mut ports: BTreeMap<u32, Vec<&Link>> = BTreeMap::new();
         for link in &links {
             if let Some(controller) = link.controller {
@@ -110,14 +110,14 @@ impl Inventory {
     }
 
     /// The devices whose routes [`Self::classify`] needs.
-    pub fn routed_devices(&self) -> BTreeSet<u32> {
+    pub(crate) fn routed_devices(&self) -> BTreeSet<u32> {
         let links = self.links.values();
         let links = links.filter(|(link, role)| *role != Role::Reported && link.is_up);
         links.map(|(link, _)| link.index).collect()
     }
 
     /// Why rules would miss the traffic of this Kubernetes node's pods, and the fix. Call [`Self::classify`] first.
-    pub fn kubernetes_warning(
+    pub(crate) fn kubernetes_warning(
         &self,
         routes: &[Route],
         settings: &AddressSettings,
@@ -153,7 +153,7 @@ impl Inventory {
 
     /// Returns the address report for the server, and this node's private networks. `has_kubelet` says that this is a
     /// Kubernetes node.
-    pub fn classify(
+    pub(crate) fn classify(
         &mut self,
         routes: &[Route],
         settings: &AddressSettings,
@@ -222,7 +222,7 @@ impl Inventory {
     }
 
     /// The addresses and networks of pods that no setting covers. Call [`Self::classify`] first.
-    pub fn pods(&self, routes: &[Route], settings: &AddressSettings) -> Vec<IpNet> {
+    pub(crate) fn pods(&self, routes: &[Route], settings: &AddressSettings) -> Vec<IpNet> {
         let configured = [
             &settings.private_networks[..],
             &settings.routed_networks,

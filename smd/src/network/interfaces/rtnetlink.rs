@@ -51,37 +51,37 @@ const MAX_QUEUED: usize = 10_000;
 /// A network device.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Link {
-    pub index: u32,
-    pub name: String,
+    pub(crate) index: u32,
+    pub(crate) name: String,
     /// The device's kind, as in `ip link add type KIND`; empty for hardware.
-    pub kind: String,
+    pub(crate) kind: String,
     /// Whether the device is administratively up, with or without a carrier.
-    pub is_up: bool,
+    pub(crate) is_up: bool,
     /// The bridge, bond or VRF that the device is a port of.
-    pub controller: Option<u32>,
+    pub(crate) controller: Option<u32>,
     /// Whether the device's peer or lower device is in another network namespace.
-    pub leaves_namespace: bool,
+    pub(crate) leaves_namespace: bool,
 }
 
 /// An address of a device.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Address {
-    pub interface: u32,
+    pub(crate) interface: u32,
     /// The address, with the length of its prefix.
-    pub address: IpNet,
-    pub flags: AddressHeaderFlags,
+    pub(crate) address: IpNet,
+    pub(crate) flags: AddressHeaderFlags,
     /// The address has `scope host`, so it is not meant for other machines.
-    pub is_host_scope: bool,
+    pub(crate) is_host_scope: bool,
 }
 
 impl Address {
     /// Whether duplicate address detection is still running.
-    pub fn is_tentative(&self) -> bool {
+    pub(crate) fn is_tentative(&self) -> bool {
         self.flags.contains(AddressHeaderFlags::Tentative)
     }
 
     /// Whether it is an IPv6 privacy address. In IPv4 the same flag marks a secondary address.
-    pub fn is_temporary(&self) -> bool {
+    pub(crate) fn is_temporary(&self) -> bool {
         self.address.addr().is_ipv6() && self.flags.contains(AddressHeaderFlags::Secondary)
     }
 }
@@ -89,10 +89,10 @@ impl Address {
 /// One next hop of a unicast route.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Route {
-    pub interface: u32,
-    pub destination: IpNet,
-    pub has_gateway: bool,
-    pub is_main_table: bool,
+    pub(crate) interface: u32,
+    pub(crate) destination: IpNet,
+    pub(crate) has_gateway: bool,
+    pub(crate) is_main_table: bool,
 }
 
 /// All network devices.
@@ -146,7 +146,7 @@ pub(crate) fn routes(devices: &BTreeSet<u32>) -> io::Result<Vec<Route>> {
 pub(crate) struct Changes(AsyncFd<Socket>);
 
 impl Changes {
-    pub fn subscribe() -> io::Result<Self> {
+    pub(crate) fn subscribe() -> io::Result<Self> {
         let socket = open()?;
         socket.set_non_blocking(true)?;
         for group in [RTNLGRP_LINK, RTNLGRP_IPV4_IFADDR, RTNLGRP_IPV6_IFADDR] {
@@ -160,14 +160,14 @@ impl Changes {
     }
 
     /// Subscribes to route changes too. A host without containers never needs them.
-    pub fn include_routes(&self) -> io::Result<()> {
+    pub(crate) fn include_routes(&self) -> io::Result<()> {
         let socket = self.0.get_ref();
         socket.add_membership(RTNLGRP_IPV4_ROUTE)?;
         socket.add_membership(RTNLGRP_IPV6_ROUTE)
     }
 
     /// Waits until a link, an address or a route over one of `devices` may have changed. Cancel-safe.
-    pub async fn next(&self, devices: &BTreeSet<u32>) -> io::Result<()> {
+    pub(crate) async fn next(&self, devices: &BTreeSet<u32>) -> io::Result<()> {
         let matters = |message: NetlinkBuffer<&[u8]>| match message.message_type() {
             RTM_NEWROUTE | RTM_DELROUTE => !parse_route(message.payload(), devices).is_empty(),
             _ => true,

@@ -44,18 +44,18 @@ const POD_CGROUPS: [&str; 2] = ["/sys/fs/cgroup/kubepods.slice", "/sys/fs/cgroup
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AddressChange {
     /// One of this process's connections is from an address that was removed.
-    pub broke_connection: bool,
+    pub(crate) broke_connection: bool,
 }
 
 /// The service that watches this node's interfaces.
 #[derive(Clone)]
 pub(crate) struct Watcher {
-    pub node: NodeDescription,
-    pub settings: watch::Receiver<AddressSettings>,
-    pub link: ServiceLink,
-    pub private_networks: watch::Sender<Vec<IpNet>>,
-    pub changes: mpsc::Sender<AddressChange>,
-    pub pods: Arc<Pods>,
+    pub(crate) node: NodeDescription,
+    pub(crate) settings: watch::Receiver<AddressSettings>,
+    pub(crate) link: ServiceLink,
+    pub(crate) private_networks: watch::Sender<Vec<IpNet>>,
+    pub(crate) changes: mpsc::Sender<AddressChange>,
+    pub(crate) pods: Arc<Pods>,
 }
 
 /// The result of reading the interfaces.
@@ -71,7 +71,7 @@ struct Scan {
 }
 
 impl Watcher {
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         loop {
             let Err(error) = self.follow().await;
             tracing::error!(%error, "cannot read this node's interfaces; retrying");

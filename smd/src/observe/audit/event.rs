@@ -4,7 +4,7 @@ use dsi_api::v1::AuditEvent;
 use dsi_netlink::Event;
 
 /// Converts a denial to the audit event that servers receive. Its ID is the one that the kernel log shows.
-pub fn message(event: &Event, snid: u32) -> AuditEvent {
+pub(crate) fn message(event: &Event, snid: u32) -> AuditEvent {
     // The kernel log shows only the low 32 bits of the instance.
     let module_load = event.instance as u32;
     AuditEvent {

@@ -22,7 +22,7 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(250);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The thread that listens to the kernel.
-pub struct Listener {
+pub(crate) struct Listener {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
@@ -36,7 +36,7 @@ struct Shared {
 
 impl Listener {
     /// Starts the listening thread, and returns it with the receiver of its notices.
-    pub fn start(
+    pub(crate) fn start(
         access: Arc<dyn KernelAccess>,
         service: Service,
     ) -> std::io::Result<(Self, mpsc::Receiver<Notice>)> {
@@ -62,12 +62,12 @@ impl Listener {
 
     /// Makes the thread subscribe again after the module was set up: the current subscription may belong to an unloaded
     /// module.
-    pub fn renew(&self) {
+    pub(crate) fn renew(&self) {
         self.shared.generation.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Asks the thread to stop. Once it is joined, it has passed on every notice that it read from the kernel.
-    pub fn end(&mut self) -> Option<JoinHandle<()>> {
+    pub(crate) fn end(&mut self) -> Option<JoinHandle<()>> {
         self.shared.stop.store(true, Ordering::Relaxed);
         let thread = self.thread.take()?;
         thread.thread().unpark();
@@ -75,7 +75,7 @@ impl Listener {
     }
 
     /// The number of events lost between the kernel and the driver since the last call.
-    pub fn take_lost(&self) -> u64 {
+    pub(crate) fn take_lost(&self) -> u64 {
         self.shared.lost.swap(0, Ordering::Relaxed)
     }
 }

@@ -24,11 +24,11 @@ const SEARCH_PAUSE_FACTOR: u32 = 50;
 
 /// The processes at the ends of an event, as far as they are on this node and known.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Ends {
+pub(crate) struct Ends {
     /// The process that acts or sends.
-    pub source: Option<ProcessContext>,
+    pub(crate) source: Option<ProcessContext>,
     /// The process that owns the receiving socket.
-    pub target: Option<ProcessContext>,
+    pub(crate) target: Option<ProcessContext>,
 }
 
 /// Looks up the ScID of a live process.

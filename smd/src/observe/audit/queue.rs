@@ -18,14 +18,14 @@ const BATCH_BYTES: usize = 250 << 10;
 const EVENT_BYTES: usize = 160 << 10;
 
 /// The most events that are queued while no server is connected.
-pub const QUEUE: usize = 16_384;
+pub(crate) const QUEUE: usize = 16_384;
 
 /// The most alarms that are queued, in addition to the events.
-pub const ALARMS: usize = 4096;
+pub(crate) const ALARMS: usize = 4096;
 
 /// Unsent events, and sent batches that await their acknowledgement.
 #[derive(Debug)]
-pub struct Queue {
+pub(crate) struct Queue {
     stream: u64,
     alarms: VecDeque<AuditEvent>,
     events: VecDeque<AuditEvent>,
@@ -40,7 +40,7 @@ pub struct Queue {
 
 impl Queue {
     /// An empty queue. `stream` distinguishes this run of the manager from other runs.
-    pub fn new(stream: u64) -> Self {
+    pub(crate) fn new(stream: u64) -> Self {
         Self {
             stream,
             alarms: VecDeque::new(),
@@ -54,7 +54,7 @@ impl Queue {
     }
 
     /// Queues an event. If the queue is full, the oldest unsent event of the same kind (alarm or not) is dropped.
-    pub fn push(&mut self, event: AuditEvent) {
+    pub(crate) fn push(&mut self, event: AuditEvent) {
         let (kind, most) = match event.is_alarm() {
             true => (&mut self.alarms, ALARMS),
             false => (&mut self.events, QUEUE),
@@ -67,7 +67,7 @@ impl Queue {
     }
 
     /// Merges a flow report into the flows that were not sent yet.
-    pub fn record(&mut self, report: FlowReport) {
+    pub(crate) fn record(&mut self, report: FlowReport) {
         self.flows.add(report);
     }
 
@@ -81,29 +81,29 @@ impl Queue {
     }
 
     /// Counts events that were lost before they reached the queue.
-    pub fn lose(&mut self, count: u64) {
+    pub(crate) fn lose(&mut self, count: u64) {
         self.dropped = self.dropped.saturating_add(count);
     }
 
     /// The number of events that no server has acknowledged.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         let unanswered = self.unanswered.iter().map(|batch| batch.events.len());
         self.new_events() + unanswered.sum::<usize>()
     }
 
     /// Whether a server has acknowledged everything that was queued.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         !self.has_new() && self.unanswered.is_empty()
     }
 
     /// Whether an audit batch can be sent now.
-    pub fn has_next(&self) -> bool {
+    pub(crate) fn has_next(&self) -> bool {
         self.sent < self.unanswered.len()
             || (self.has_new() && self.unanswered.len() < AUDIT_WINDOW)
     }
 
     /// The next batch; `None` if there is nothing to send, or if too many batches are unacknowledged.
-    pub fn next_batch(&mut self) -> Option<AuditBatch> {
+    pub(crate) fn next_batch(&mut self) -> Option<AuditBatch> {
         if !self.has_next() {
             return None;
         }
@@ -132,7 +132,7 @@ impl Queue {
 
     /// Records that the server has acknowledged all batches up to `sequence`. Only batches that were sent on this connection
     /// count.
-    pub fn taken(&mut self, sequence: u64) {
+    pub(crate) fn taken(&mut self, sequence: u64) {
         while self.sent > 0
             && let Some(first) = self.unanswered.front()
             && first.sequence <= sequence
@@ -143,7 +143,7 @@ impl Queue {
     }
 
     /// All unacknowledged data as one batch, for the manager's next run, which assigns new sequence numbers.
-    pub fn left(mut self) -> AuditBatch {
+    pub(crate) fn left(mut self) -> AuditBatch {
         let mut left = AuditBatch {
             dropped: self.dropped,
             ..AuditBatch::default()
@@ -160,14 +160,14 @@ impl Queue {
     }
 
     /// Queues the data that the manager's previous run has left.
-    pub fn take_over(&mut self, left: AuditBatch) {
+    pub(crate) fn take_over(&mut self, left: AuditBatch) {
         self.lose(left.dropped);
         self.record(left.flows.unwrap_or_default());
         left.events.into_iter().for_each(|event| self.push(event));
     }
 
     /// Records a new connection, on which the unacknowledged batches are sent again.
-    pub fn connected(&mut self) {
+    pub(crate) fn connected(&mut self) {
         self.sent = 0;
     }
 }

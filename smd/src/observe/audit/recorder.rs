@@ -16,11 +16,11 @@ const RULES: usize = 16_384;
 
 /// The result of one pass of the audit recorder: the module's notices and a flow report.
 #[derive(Debug, Default)]
-pub struct Collected {
+pub(crate) struct Collected {
     /// The module's notices, in their order.
-    pub notices: Vec<(Notice, Ends)>,
+    pub(crate) notices: Vec<(Notice, Ends)>,
     /// The flows, rule uses and port owners that the module has recorded.
-    pub report: FlowReport,
+    pub(crate) report: FlowReport,
 }
 
 impl Collected {

@@ -20,12 +20,12 @@ const DIRECTORIES: [&str; 9] = [
 ];
 
 /// Where systemd looks for a program that has no path.
-pub const PROGRAM_DIRECTORIES: [&str; 4] =
+pub(crate) const PROGRAM_DIRECTORIES: [&str; 4] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
 
 /// The units of a machine.
 #[derive(Default)]
-pub struct UnitFiles {
+pub(crate) struct UnitFiles {
     root: PathBuf,
     files: BTreeMap<String, PathBuf>,
     aliases: BTreeMap<String, String>,
@@ -35,17 +35,17 @@ pub struct UnitFiles {
 
 /// Some settings of a service.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// `Type=oneshot`: it runs a job, and no daemon.
-    pub is_oneshot: bool,
+    pub(crate) is_oneshot: bool,
     /// `User=`; empty for root.
-    pub user: String,
+    pub(crate) user: String,
     /// `Slice=`; empty for the default.
-    pub slice: String,
+    pub(crate) slice: String,
     /// The absolute paths of the programs in `ExecStart=`.
-    pub programs: Vec<String>,
+    pub(crate) programs: Vec<String>,
     /// `PartOf=`: the units that stop and restart this one.
-    pub part_of: Vec<String>,
+    pub(crate) part_of: Vec<String>,
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> {
@@ -55,7 +55,7 @@ fn entries(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> 
 
 impl UnitFiles {
     /// Lists the units of the machine whose root directory this is.
-    pub fn read(root: &Path) -> Self {
+    pub(crate) fn read(root: &Path) -> Self {
         let mut units = Self {
             root: root.to_owned(),
             ..Self::default()
@@ -84,32 +84,32 @@ impl UnitFiles {
     }
 
     /// Whether a unit or template has a file under this name, which is then no alias.
-    pub fn has(&self, unit: &str) -> bool {
+    pub(crate) fn has(&self, unit: &str) -> bool {
         self.files.contains_key(unit)
     }
 
     /// Whether a unit has a file of its own, or is an instance of an installed template.
-    pub fn can_start(&self, unit: &str) -> bool {
+    pub(crate) fn can_start(&self, unit: &str) -> bool {
         self.has(unit) || template_of(unit).is_some_and(|it| self.has(&it))
     }
 
     /// The names of all units and templates.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.files.keys().map(String::as_str)
     }
 
     /// The unit that an alias stands for.
-    pub fn behind(&self, alias: &str) -> Option<&str> {
+    pub(crate) fn behind(&self, alias: &str) -> Option<&str> {
         self.aliases.get(alias).map(String::as_str)
     }
 
     /// Whether a unit is enabled whose name begins like this.
-    pub fn enables(&self, prefix: &str) -> bool {
+    pub(crate) fn enables(&self, prefix: &str) -> bool {
         self.enabled.iter().any(|it| it.starts_with(prefix))
     }
 
     /// The settings of a service, with those of its template and its drop-ins.
-    pub fn settings(&self, unit: &str) -> Settings {
+    pub(crate) fn settings(&self, unit: &str) -> Settings {
         let template = template_of(unit);
         let names: Vec<&str> = [unit].into_iter().chain(template.as_deref()).collect();
         let mut drop_ins = BTreeMap::new();
@@ -160,7 +160,7 @@ impl UnitFiles {
 
 /// Creates a root directory with these files. A content of `-> TARGET` makes a link.
 #[cfg(test)]
-pub fn machine(files: &[(&str, &str)]) -> tempfile::TempDir {
+pub(crate) fn machine(files: &[(&str, &str)]) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     for (name, content) in files {
         let path = match name.strip_prefix('/') {

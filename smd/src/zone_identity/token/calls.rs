@@ -24,27 +24,27 @@ const VERSIONS: &[u8] = &[1, 0, 1, 0];
 
 /// p11-kit's numbers of the calls.
 pub(super) mod call {
-    pub const ERROR: u32 = 0;
-    pub const INITIALIZE: u32 = 1;
-    pub const FINALIZE: u32 = 2;
-    pub const GET_INFO: u32 = 3;
-    pub const GET_SLOT_LIST: u32 = 4;
-    pub const GET_SLOT_INFO: u32 = 5;
-    pub const GET_TOKEN_INFO: u32 = 6;
-    pub const GET_MECHANISM_LIST: u32 = 7;
-    pub const GET_MECHANISM_INFO: u32 = 8;
-    pub const OPEN_SESSION: u32 = 10;
-    pub const CLOSE_SESSION: u32 = 11;
-    pub const CLOSE_ALL_SESSIONS: u32 = 12;
-    pub const GET_SESSION_INFO: u32 = 13;
-    pub const LOGIN: u32 = 18;
-    pub const LOGOUT: u32 = 19;
-    pub const GET_ATTRIBUTE_VALUE: u32 = 24;
-    pub const FIND_OBJECTS_INIT: u32 = 26;
-    pub const FIND_OBJECTS: u32 = 27;
-    pub const FIND_OBJECTS_FINAL: u32 = 28;
-    pub const SIGN_INIT: u32 = 42;
-    pub const SIGN: u32 = 43;
+    pub(crate) const ERROR: u32 = 0;
+    pub(crate) const INITIALIZE: u32 = 1;
+    pub(crate) const FINALIZE: u32 = 2;
+    pub(crate) const GET_INFO: u32 = 3;
+    pub(crate) const GET_SLOT_LIST: u32 = 4;
+    pub(crate) const GET_SLOT_INFO: u32 = 5;
+    pub(crate) const GET_TOKEN_INFO: u32 = 6;
+    pub(crate) const GET_MECHANISM_LIST: u32 = 7;
+    pub(crate) const GET_MECHANISM_INFO: u32 = 8;
+    pub(crate) const OPEN_SESSION: u32 = 10;
+    pub(crate) const CLOSE_SESSION: u32 = 11;
+    pub(crate) const CLOSE_ALL_SESSIONS: u32 = 12;
+    pub(crate) const GET_SESSION_INFO: u32 = 13;
+    pub(crate) const LOGIN: u32 = 18;
+    pub(crate) const LOGOUT: u32 = 19;
+    pub(crate) const GET_ATTRIBUTE_VALUE: u32 = 24;
+    pub(crate) const FIND_OBJECTS_INIT: u32 = 26;
+    pub(crate) const FIND_OBJECTS: u32 = 27;
+    pub(crate) const FIND_OBJECTS_FINAL: u32 = 28;
+    pub(crate) const SIGN_INIT: u32 = 42;
+    pub(crate) const SIGN: u32 = 43;
 }
 
 /// Reads a call's arguments and appends its results to the reply.

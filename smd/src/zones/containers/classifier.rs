@@ -58,15 +58,15 @@ impl Module for RunningModule {
 }
 
 pub(super) struct Classifier {
-    pub snid: u32,
-    pub module: Arc<dyn Module>,
-    pub identifier: Arc<Identifier>,
-    pub link: ServiceLink,
-    pub unselected: Arc<Unselected>,
-    pub pods: Arc<Pods>,
-    pub metrics: ContainerMetrics,
-    pub service: Service,
-    pub state: Mutex<State>,
+    pub(crate) snid: u32,
+    pub(crate) module: Arc<dyn Module>,
+    pub(crate) identifier: Arc<Identifier>,
+    pub(crate) link: ServiceLink,
+    pub(crate) unselected: Arc<Unselected>,
+    pub(crate) pods: Arc<Pods>,
+    pub(crate) metrics: ContainerMetrics,
+    pub(crate) service: Service,
+    pub(crate) state: Mutex<State>,
 }
 
 #[derive(Default)]
@@ -79,7 +79,7 @@ pub(super) struct State {
 
 impl Classifier {
     /// Starts the listening thread, which ends with the manager's driver.
-    pub fn start(self) -> io::Result<Arc<Self>> {
+    pub(crate) fn start(self) -> io::Result<Arc<Self>> {
         let shared = Arc::new(self);
         let this = shared.clone();
         let thread = thread::Builder::new().name("containers".into());
@@ -135,7 +135,7 @@ impl Classifier {
     }
 
     /// Drops expired cache entries, and clears an old refusal from the node's status.
-    pub fn expire(&self, now: Instant) {
+    pub(crate) fn expire(&self, now: Instant) {
         let cached = self.identifier.sweep(now);
         self.metrics.cached.set(cached as i64);
         self.clear_refusal(|(at, _)| now >= *at + REFUSAL_SHOWN);

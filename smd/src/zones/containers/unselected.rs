@@ -29,7 +29,7 @@ pub(crate) struct Unselected(Mutex<HashMap<(u64, String), Entry>>);
 impl Unselected {
     /// Records such a container under a policy's version. `found` is `None` if the engine is not supported. Unless it
     /// `is_confined` in the built-in zone, it runs in `default`.
-    pub fn record(
+    pub(crate) fn record(
         &self,
         version: u64,
         cgroup: &str,
@@ -69,7 +69,7 @@ impl Unselected {
     }
 
     /// Puts the containers that were seen under a report's policy into the report, and forgets the expired ones.
-    pub fn fill(&self, report: &mut ZoneReport, now: Instant) {
+    pub(crate) fn fill(&self, report: &mut ZoneReport, now: Instant) {
         let mut all = self.0.lock();
         all.retain(|_, it| now < it.last_seen + SHOWN);
         let current = all

@@ -36,7 +36,7 @@ pub(super) struct Containers {
 
 impl Containers {
     /// The processes that are in containers, by pid. There are none under a policy without container selectors.
-    pub fn find(
+    pub(crate) fn find(
         &mut self,
         image: &Image<'_>,
         processes: &[Process],
@@ -106,7 +106,7 @@ impl Containers {
 
     /// Ends a scan, and returns why a container in `default` cannot be checked. One scan alone does not count, because it
     /// may have met a container that was being removed.
-    pub fn finish(&mut self) -> Option<String> {
+    pub(crate) fn finish(&mut self) -> Option<String> {
         let [now, before] = &mut self.failures;
         let lasting: BTreeSet<String> = now.intersection(before).cloned().collect();
         *before = std::mem::take(now);
@@ -118,7 +118,7 @@ impl Containers {
     }
 
     /// Whether the last scan failed to classify a container.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         !self.failures[1].is_empty()
     }
 }

@@ -44,7 +44,7 @@ pub(super) struct Daemons {
 impl Daemons {
     /// The daemons that run outside their units, each with its oldest process. `next` has the processes that a workload
     /// selects, which are reported anyway.
-    pub fn outside<'p>(
+    pub(crate) fn outside<'p>(
         &mut self,
         image: &Image<'_>,
         units: &UnitFiles,

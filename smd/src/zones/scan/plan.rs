@@ -35,16 +35,16 @@ pub(super) struct Selectors<'a> {
 /// Where a policy wants the processes of a node.
 pub(super) struct Placement<'p> {
     /// The units that have misplaced processes, by name.
-    pub misplaced: Vec<Unit<'p>>,
+    pub(crate) misplaced: Vec<Unit<'p>>,
     /// By PID, the zone of each process that the policy selects.
-    pub zones: HashMap<u32, ScId>,
+    pub(crate) zones: HashMap<u32, ScId>,
 }
 
 /// A process that belongs in another zone.
 #[derive(Clone, Copy)]
 pub(super) struct Misplaced<'p> {
-    pub process: &'p Process,
-    pub zone: ScId,
+    pub(crate) process: &'p Process,
+    pub(crate) zone: ScId,
     rule: u32,
     basis: Basis,
     /// The start time of the selected process: this one, or the ancestor from which it inherits the zone.
@@ -74,21 +74,21 @@ pub(super) struct Unit<'p> {
     name: &'p str,
     container: Option<&'p Arc<Description>>,
     /// The unit's misplaced processes, oldest first.
-    pub misplaced: Vec<Misplaced<'p>>,
+    pub(crate) misplaced: Vec<Misplaced<'p>>,
     /// Some of its processes belong in `default`.
     is_partial: bool,
 }
 
 impl<'a> Selectors<'a> {
     /// Whether a policy has any workload or transition.
-    pub fn exist_in(image: &Image<'_>) -> bool {
+    pub(crate) fn exist_in(image: &Image<'_>) -> bool {
         image.meta().has_containers()
             || image.entries::<WorkloadEntry>().next().is_some()
             || image.entries::<TransitionEntry>().next().is_some()
             || image.entries::<InstanceEntry>().next().is_some()
     }
 
-    pub fn new(
+    pub(crate) fn new(
         image: &'a Image<'a>,
         aliases: Vec<(String, String)>,
         unit_files: &'a UnitFiles,
@@ -112,7 +112,7 @@ impl<'a> Selectors<'a> {
     }
 
     /// Compares the processes' zones with the policy.
-    pub fn place<'p>(
+    pub(crate) fn place<'p>(
         &self,
         processes: &'p [Process],
         contained: &'p HashMap<u32, Contained>,
@@ -313,7 +313,7 @@ impl<'a> Selectors<'a> {
 impl Unit<'_> {
     /// Why the unit's processes must not be moved; `None` if they may. Processes that started after `since` did so under
     /// the policy.
-    pub fn obstacle(
+    pub(crate) fn obstacle(
         &self,
         unconfirmed: bool,
         since: u64,
@@ -356,7 +356,7 @@ impl Unit<'_> {
     }
 
     /// The unit's entry in a report; `None` if no process is misplaced any more.
-    pub fn report(&self, cause: UnconfinedCause) -> Option<UnconfinedUnit> {
+    pub(crate) fn report(&self, cause: UnconfinedCause) -> Option<UnconfinedUnit> {
         let oldest = self.misplaced.first()?;
         Some(UnconfinedUnit {
             unit: self.name.to_owned(),

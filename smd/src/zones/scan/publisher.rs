@@ -29,7 +29,7 @@ pub(super) struct Publisher {
 impl Publisher {
     /// Starts a thread that refreshes the report at every `poll`, until it has no receiver. Scans are too rare for that, and
     /// one can block.
-    pub fn start(
+    pub(crate) fn start(
         read_lapses: ReadLapses,
         unselected: Arc<Unselected>,
         reports: watch::Sender<ZoneReport>,
@@ -54,7 +54,7 @@ impl Publisher {
     }
 
     /// Publishes the report if it has changed. `scanned` is the result of a new scan.
-    pub fn publish(&mut self, scanned: Option<ZoneReport>) {
+    pub(crate) fn publish(&mut self, scanned: Option<ZoneReport>) {
         let before = self.reports.borrow().clone();
         let mut report = scanned.unwrap_or_else(|| before.clone());
         report.lapses = self.lapses(&before.lapses);

@@ -17,7 +17,7 @@ enum Restart {
 pub(super) struct Restarts(BTreeMap<String, Restart>);
 
 impl Restarts {
-    pub fn begin(&mut self, unit: &str, open: &OpenProcesses) {
+    pub(crate) fn begin(&mut self, unit: &str, open: &OpenProcesses) {
         if self.0.contains_key(unit) {
             return;
         }
@@ -37,13 +37,13 @@ impl Restarts {
         self.0.insert(unit.to_owned(), restart);
     }
 
-    pub fn refuse(&mut self, unit: &str, why: &str) {
+    pub(crate) fn refuse(&mut self, unit: &str, why: &str) {
         let restart = self.0.entry(unit.to_owned());
         restart.or_insert_with(|| finished(unit, Err(why.to_owned())));
     }
 
     /// Takes the results of the restarts that have ended.
-    pub fn collect(&mut self) {
+    pub(crate) fn collect(&mut self) {
         let all = std::mem::take(&mut self.0).into_iter();
         self.0.extend(all.map(|(unit, restart)| match restart {
             Restart::Running(thread) if thread.is_finished() => {
@@ -55,11 +55,11 @@ impl Restarts {
         }));
     }
 
-    pub fn is_running(&self, unit: &str) -> bool {
+    pub(crate) fn is_running(&self, unit: &str) -> bool {
         matches!(self.0.get(unit), Some(Restart::Running(_)))
     }
 
-    pub fn results(&self) -> impl Iterator<Item = RestartResult> {
+    pub(crate) fn results(&self) -> impl Iterator<Item = RestartResult> {
         self.0.iter().map(|(unit, restart)| {
             let mut result = RestartResult::default();
             result.unit.clone_from(unit);

@@ -18,16 +18,16 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// What a connection to a server exchanges with the scan thread.
 pub(crate) struct ZoneLink {
     /// The zone report of the last scan.
-    pub reports: watch::Receiver<ZoneReport>,
+    pub(crate) reports: watch::Receiver<ZoneReport>,
     /// Takes the server's orders to restart units.
-    pub orders: Orders,
+    pub(crate) orders: Orders,
 }
 
 /// Passes orders to restart units to the scan thread.
 pub(crate) struct Orders(blocking::Sender<Request>);
 
 impl Orders {
-    pub fn send(&self, order: RestartOrder) {
+    pub(crate) fn send(&self, order: RestartOrder) {
         if !order.units.is_empty() {
             // The send fails only while the manager shuts down.
             let _ = self.0.send(Request::Restart(order));
@@ -47,7 +47,7 @@ pub(crate) struct Scanner {
 
 impl Scanner {
     /// Starts the thread. `poll` scales the pause between periodic scans.
-    pub fn start(
+    pub(crate) fn start(
         open: OpenProcesses,
         lapses: ReadLapses,
         unselected: Arc<Unselected>,
@@ -75,7 +75,7 @@ impl Scanner {
     }
 
     /// Starts a process scan if the policy or the module instance to check against has changed.
-    pub fn follow(&mut self, subject: Option<ScanTarget>) {
+    pub(crate) fn follow(&mut self, subject: Option<ScanTarget>) {
         if subject.as_ref().map(ScanTarget::key) != self.current.as_ref().map(ScanTarget::key) {
             self.deadline = subject.as_ref().map(|_| Instant::now() + TIMEOUT);
             self.current.clone_from(&subject);
@@ -85,7 +85,7 @@ impl Scanner {
     }
 
     /// A link for a new connection to a server.
-    pub fn link(&self) -> ZoneLink {
+    pub(crate) fn link(&self) -> ZoneLink {
         ZoneLink {
             reports: self.reports.clone(),
             orders: Orders(self.subjects.clone()),
@@ -93,12 +93,12 @@ impl Scanner {
     }
 
     /// Whether the first scan under the current policy is still running.
-    pub fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         self.deadline.is_some()
     }
 
     /// Waits for the result of the next process scan. Cancel-safe.
-    pub async fn next(&mut self) -> Scanned {
+    pub(crate) async fn next(&mut self) -> Scanned {
         let version = self.current.as_ref().map(|it| it.policy.version());
         let result = match self.deadline {
             Some(deadline) => tokio::time::timeout_at(deadline.into(), self.results.recv()).await,

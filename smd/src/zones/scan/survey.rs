@@ -31,16 +31,16 @@ fn key(process: &Process) -> ProcessKey {
 
 /// What the last pass of a scan has found.
 pub(super) struct Pass<'a> {
-    pub processes: &'a [Process],
-    pub contained: &'a HashMap<u32, Contained>,
+    pub(crate) processes: &'a [Process],
+    pub(crate) contained: &'a HashMap<u32, Contained>,
     /// By PID, the zones of the processes that a workload selects for another zone than their current one.
-    pub next: &'a HashMap<u32, ScId>,
+    pub(crate) next: &'a HashMap<u32, ScId>,
     /// By PID, the zones of all processes that the policy selects.
-    pub selected: &'a HashMap<u32, ScId>,
+    pub(crate) selected: &'a HashMap<u32, ScId>,
     /// By PID, the zones of the processes that were not moved, and that a restart would put there.
-    pub awaiting_restart: &'a HashMap<u32, ScId>,
-    pub unit_files: &'a UnitFiles,
-    pub system: &'a dyn Processes,
+    pub(crate) awaiting_restart: &'a HashMap<u32, ScId>,
+    pub(crate) unit_files: &'a UnitFiles,
+    pub(crate) system: &'a dyn Processes,
 }
 
 /// What the zone reports remember from scan to scan.
@@ -63,7 +63,7 @@ pub(super) struct Survey {
 
 impl Survey {
     /// Prepares a scan. Call it before the processes are listed, so that a finished restart shows in the list.
-    pub fn begin(&mut self, version: u64) {
+    pub(crate) fn begin(&mut self, version: u64) {
         if std::mem::replace(&mut self.version, version) != version {
             (self.restarts, self.has_scanned) = (Restarts::default(), false);
             self.ordered.clear();
@@ -73,7 +73,7 @@ impl Survey {
     }
 
     /// Takes an administrator's order, for the next scan.
-    pub fn order(&mut self, order: RestartOrder) {
+    pub(crate) fn order(&mut self, order: RestartOrder) {
         if order.policy_version == self.version {
             self.ordered
                 .extend(order.units.into_iter().take(MAX_LISTED));
@@ -81,12 +81,12 @@ impl Survey {
     }
 
     /// Whether the last scan found a process that should be looked at again soon.
-    pub fn has_findings(&self) -> bool {
+    pub(crate) fn has_findings(&self) -> bool {
         !self.found.is_empty()
     }
 
     /// A report that has only the restarts.
-    pub fn empty_report(&self) -> ZoneReport {
+    pub(crate) fn empty_report(&self) -> ZoneReport {
         let mut report = ZoneReport::default();
         report.policy_version = self.version;
         report.restarts = self.restarts.results().take(MAX_LISTED).collect();
@@ -94,12 +94,12 @@ impl Survey {
     }
 
     /// The unconfirmed policy that was just rolled back, until the first scan after it has ended.
-    pub fn rolled_back<'t>(&self, target: &'t ScanTarget) -> Option<&'t VerifiedPolicy> {
+    pub(crate) fn rolled_back<'t>(&self, target: &'t ScanTarget) -> Option<&'t VerifiedPolicy> {
         target.rolled_back.as_deref().filter(|_| !self.has_scanned)
     }
 
     /// Ends a scan that had no reason to list the processes.
-    pub fn skip(&mut self, target: &ScanTarget) -> ZoneReport {
+    pub(crate) fn skip(&mut self, target: &ScanTarget) -> ZoneReport {
         self.refuse_orders(&[]);
         if !target.unconfirmed {
             self.before_trial.clear();
@@ -110,7 +110,7 @@ impl Survey {
         report
     }
 
-    pub fn finish(
+    pub(crate) fn finish(
         &mut self,
         target: &ScanTarget,
         pass: &Pass<'_>,

@@ -31,7 +31,7 @@ const HEAD: u64 = 4096;
 const ROOT: &str = "/proc/1/root";
 
 /// The running system.
-pub struct ProcFs(pub Netlink);
+pub(crate) struct ProcFs(pub Netlink);
 
 impl Processes for ProcFs {
     fn list(&mut self) -> Result<Vec<Process>, ScanError> {

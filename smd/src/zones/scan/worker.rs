@@ -44,28 +44,28 @@ pub(crate) type OpenProcesses =
 
 /// The result of a scan.
 #[derive(Debug, Default)]
-pub struct Scanned {
+pub(crate) struct Scanned {
     /// The report for the server.
-    pub report: ProcessScan,
+    pub(crate) report: ProcessScan,
     /// An alarm for each unit that the previous scan did not report.
-    pub alarms: Vec<AuditEvent>,
+    pub(crate) alarms: Vec<AuditEvent>,
     /// Processes that were moved into their zones.
-    pub adopted: u64,
+    pub(crate) adopted: u64,
 }
 
 /// The policy and the module instance that a scan checks processes against.
 #[derive(Clone)]
 pub(crate) struct ScanTarget {
     /// The active policy.
-    pub policy: Arc<VerifiedPolicy>,
+    pub(crate) policy: Arc<VerifiedPolicy>,
     /// The node's SnID in the module.
-    pub snid: u32,
+    pub(crate) snid: u32,
     /// Identifies the module instance that enforces the policy.
-    pub instance: u64,
+    pub(crate) instance: u64,
     /// The policy may still be rolled back, so only the units that a rollback can restart are moved.
-    pub unconfirmed: bool,
+    pub(crate) unconfirmed: bool,
     /// The unconfirmed policy that this one has replaced as its rollback policy.
-    pub rolled_back: Option<Arc<VerifiedPolicy>>,
+    pub(crate) rolled_back: Option<Arc<VerifiedPolicy>>,
 }
 
 /// A message to the scan thread. Each one causes a scan.

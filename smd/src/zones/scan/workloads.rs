@@ -27,20 +27,20 @@ const MAX_SEARCHES: usize = 1000;
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
     /// The number of workloads.
-    pub workloads: usize,
+    pub(crate) workloads: usize,
     /// The rules of those that select something.
-    pub selecting: BTreeSet<u32>,
+    pub(crate) selecting: BTreeSet<u32>,
     /// By rule, the nearest name that would select something.
-    pub nearest: HashMap<u32, String>,
+    pub(crate) nearest: HashMap<u32, String>,
 }
 
 /// What runs on a node, and what is installed there.
 pub(super) struct Inventory<'a> {
-    pub image: &'a Image<'a>,
-    pub root: &'a Path,
-    pub units: &'a UnitFiles,
-    pub processes: &'a [Process],
-    pub contained: &'a HashMap<u32, Contained>,
+    pub(crate) image: &'a Image<'a>,
+    pub(crate) root: &'a Path,
+    pub(crate) units: &'a UnitFiles,
+    pub(crate) processes: &'a [Process],
+    pub(crate) contained: &'a HashMap<u32, Contained>,
 }
 
 /// The condition of a workload that nothing meets.
@@ -52,7 +52,7 @@ enum Unmet<'a> {
 }
 
 impl Inventory<'_> {
-    pub fn coverage(&self) -> Coverage {
+    pub(crate) fn coverage(&self) -> Coverage {
         let cgroups: BTreeSet<&str> = self.processes.iter().map(|it| &*it.cgroup).collect();
         let running = running_names(&cgroups);
         let installed = self.units.names().map(|it| it.replace("@.", "@*."));
