@@ -35,7 +35,7 @@ use dsi_node::files::Identity;
 
 pub(crate) use self::events::{Action, Event};
 use self::lease::Lease;
-use crate::observe::audit::{Ends, Queue};
+use crate::observe::audit::Queue;
 use crate::peers::{Editor, Peers, StoredPeers, Taken};
 use crate::runtime::time::{Now, Timing};
 use crate::store::Stored;
@@ -184,7 +184,6 @@ impl Machine {
                 self.operating = false;
                 self.operated(outcome, now, &mut actions);
             }
-            Event::Notice(notice) => self.noticed(notice, Ends::default()),
             Event::Collected(collected) => self.collected(collected),
             Event::NoticesLost(count) => self.queue.lose(count),
             Event::Connected => self.connected(),

@@ -18,7 +18,7 @@ use dsi_transport::resolve;
 use smd::driver::Manager;
 use smd::kernel::RunningKernel;
 use smd::membership::boot::{self, TrustedBoot};
-use smd::membership::identity::join::{JoinOptions, PoolOptions, join_with};
+use smd::membership::identity::join::{JoinOptions, join};
 use smd::membership::identity::{secondary, token_file, tpm};
 use smd::membership::leave::{ManagerLock, leave, reset};
 use smd::membership::{autojoin, boot_guard};
@@ -204,6 +204,7 @@ impl Machine {
             addresses: self.address.clone(),
             tpm: Some(self.tpm_device.clone()),
             certificate: self.certificate.clone().zip(self.key.clone()),
+            ..JoinOptions::default()
         }
     }
 }
@@ -368,13 +369,12 @@ fn run_join(arguments: &Join) -> Result<(), Failure> {
     // A machine may join before it has its kernel or module, so an obstacle does not stop it.
     preflight::check(Path::new("/")).log();
     let directory = Directory::new(&arguments.dir);
-    let in_pool = PoolOptions::new(arguments.name.as_deref(), arguments.metadata_url.as_deref());
-    let node = block_on(join_with(
-        &directory,
-        &token,
-        &arguments.machine.options(),
-        &in_pool,
-    ))?;
+    let options = JoinOptions {
+        name: arguments.name.clone(),
+        metadata_url: arguments.metadata_url.clone(),
+        ..arguments.machine.options()
+    };
+    let node = block_on(join(&directory, &token, &options))?;
     resolve::persist_in(&arguments.dir);
     tracing::info!(
         node = node.name,

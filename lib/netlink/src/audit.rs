@@ -81,8 +81,7 @@ pub struct Event {
 pub enum Notice {
     /// A denied access, enforced or only audited.
     Denial(Box<Event>),
-    /// A denied access to an AF_UNIX socket, a program or a file, and its path as the module escaped it. Only
-    /// [`AuditSubscription::receive_with_path`] returns this.
+    /// A denied access to an AF_UNIX socket, a program or a file, and its path as the module escaped it.
     UnixDenial(Box<Event>, String),
     /// A policy was installed.
     PolicyChanged {
@@ -97,7 +96,7 @@ pub enum Notice {
     },
     /// The socket overran: the kernel dropped an unknown number of events before the next one.
     Lost,
-    /// The socket overran, and the kernel dropped this many events. Only [`AuditSubscription::receive_with_path`] returns this.
+    /// The socket overran, and the kernel dropped this many events.
     Dropped(u64),
 }
 
@@ -133,33 +132,12 @@ impl AuditSubscription {
         })
     }
 
-    /// The number of overruns, in which events were lost because they were not read in time.
-    pub fn overruns(&self) -> u64 {
-        self.overruns.count
-    }
-
     /// The next notice; `None` if there was none within `timeout`.
     ///
     /// # Errors
     /// The socket failed, or the module sent what this build does not understand. The subscription stays usable.
-    pub fn receive(&mut self, timeout: Option<Duration>) -> Result<Option<Notice>, NetlinkError> {
-        Ok(self.receive_with_path(timeout)?.map(|notice| match notice {
-            Notice::UnixDenial(event, _) => Notice::Denial(event),
-            Notice::Dropped(_) => Notice::Lost,
-            other => other,
-        }))
-    }
-
-    /// Like [`Self::receive`], but a denial that has a path is a [`Notice::UnixDenial`], and an overrun is
-    /// a [`Notice::Dropped`] if its events can be counted.
-    ///
-    /// # Errors
-    /// As for [`Self::receive`].
-    pub fn receive_with_path(
-        &mut self,
-        timeout: Option<Duration>,
-    ) -> Result<Option<Notice>, NetlinkError> {
-        let deadline = timeout.map(|t| Instant::now() + t);
+    pub fn receive(&mut self, timeout: Duration) -> Result<Option<Notice>, NetlinkError> {
+        let deadline = Some(Instant::now() + timeout);
         let fail = |source| NetlinkError::Socket {
             operation: OPERATION,
             source,
@@ -194,15 +172,6 @@ impl AuditSubscription {
                 Err(error) => return Err(fail(error)),
             }
         }
-    }
-}
-
-impl Iterator for AuditSubscription {
-    type Item = Result<Notice, NetlinkError>;
-
-    /// Blocks until there is a notice. The iterator never ends by itself.
-    fn next(&mut self) -> Option<Self::Item> {
-        self.receive(None).transpose()
     }
 }
 

@@ -220,11 +220,14 @@ impl Manager {
             key_requests::start(links.link("key-requests"), watched("key-requests"))?;
         }
         let access_control = watched("access-control");
-        let operator = Executor::new(self.access.clone(), identity.clone())
-            .with_progress(access_control.progress().clone())
-            .with_hosts(hosts)
-            .with_cloud_identity(self.directory.is_cloud_member())
-            .reporting_to(links.link("access-control").server);
+        let operator = Executor::new(
+            self.access.clone(),
+            identity.clone(),
+            links.link("access-control").server,
+            access_control.progress().clone(),
+            hosts,
+            self.directory.is_cloud_member(),
+        );
         let image_format = operator.image_format();
         let kernel = KernelThread::start(operator, access_control)?;
         // The seed determines the audit stream's ID, by which servers distinguish two runs of a manager.

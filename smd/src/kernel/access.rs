@@ -251,6 +251,6 @@ impl Kernel for Netlink {
 
 impl Events for AuditSubscription {
     fn receive(&mut self, timeout: Duration) -> Result<Option<Notice>, NetlinkError> {
-        self.receive_with_path(Some(timeout))
+        AuditSubscription::receive(self, timeout)
     }
 }

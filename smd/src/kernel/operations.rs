@@ -105,50 +105,36 @@ pub(crate) struct Executor {
     image_format: Arc<AtomicU32>,
     map: LoadedMap,
     /// Where the skipped entries of the node map are reported.
-    server: Option<ServerLink>,
+    server: ServerLink,
+    /// Reported after each operation, and within a long one. The event loop polls the module every few seconds, so the
+    /// reports stop if either the loop or this thread hangs.
     progress: Progress,
+    /// The addresses of host names, which are kept in step with the module and its policy.
     hosts: Option<Hosts>,
+    /// Whether the module must guard the cloud's metadata service, which holds this node's identity.
     is_cloud_member: bool,
 }
 
 impl Executor {
     /// An executor that is not yet connected to the module.
-    pub(crate) fn new(access: Arc<dyn KernelAccess>, identity: Identity) -> Self {
+    pub(crate) fn new(
+        access: Arc<dyn KernelAccess>,
+        identity: Identity,
+        server: ServerLink,
+        progress: Progress,
+        hosts: Option<Hosts>,
+        is_cloud_member: bool,
+    ) -> Self {
         Self {
             access,
             kernel: None,
             identity,
             image_format: Arc::new(FORMAT.into()),
             map: LoadedMap::default(),
-            server: None,
-            progress: Progress::default(),
-            hosts: None,
-            is_cloud_member: false,
-        }
-    }
-
-    /// Makes the executor report skipped entries of the node map as the node's error.
-    pub(crate) fn reporting_to(self, server: ServerLink) -> Self {
-        let server = Some(server);
-        Self { server, ..self }
-    }
-
-    /// Makes the executor report progress after each operation, and within a long one. The event loop polls the module
-    /// every few seconds, so the reports stop if either the loop or this thread hangs.
-    pub(crate) fn with_progress(self, progress: Progress) -> Self {
-        Self { progress, ..self }
-    }
-
-    /// Makes the executor keep the addresses of host names in step with the module and its policy.
-    pub(crate) fn with_hosts(self, hosts: Option<Hosts>) -> Self {
-        Self { hosts, ..self }
-    }
-
-    /// Makes the executor have the module guard the cloud's metadata service, which holds this node's identity.
-    pub(crate) fn with_cloud_identity(self, is_cloud_member: bool) -> Self {
-        Self {
+            server,
+            progress,
+            hosts,
             is_cloud_member,
-            ..self
         }
     }
 
@@ -212,14 +198,13 @@ impl Executor {
                 Outcome::Polled(self.with(|kernel| kernel.status()))
             }
         };
-        if let Some(server) = &self.server {
-            server.set_error(self.map.problems());
-            // Ask the server for the label keys that only the module has. The module does not request keys that it
-            // already has, so it would never get those of the next epoch.
-            let snids = self.map.forgotten_contacts();
-            if !snids.is_empty() {
-                server.send(from_manager::Body::Contacts(Contacts { snids }));
-            }
+        self.server.set_error(self.map.problems());
+        // Ask the server for the label keys that only the module has. The module does not request keys that it
+        // already has, so it would never get those of the next epoch.
+        let snids = self.map.forgotten_contacts();
+        if !snids.is_empty() {
+            self.server
+                .send(from_manager::Body::Contacts(Contacts { snids }));
         }
         self.progress.report();
         if outcome.is_gone() {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use dsi_api::v1::{self, ToManager};
 use dsi_bundle::policy::VerifiedPolicy;
-use dsi_netlink::Notice;
 
 use crate::kernel::operations::{Operation, Outcome};
 use crate::observe::audit::Collected;
@@ -22,8 +21,6 @@ pub(crate) enum Event {
     Started(Stored),
     /// A kernel operation has finished.
     Kernel(Outcome),
-    /// The kernel has sent a notice.
-    Notice(Notice),
     /// The kernel's notices with their processes, and its flow records.
     Collected(Collected),
     /// This many events were lost between the kernel and the state machine.

@@ -66,7 +66,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn noticed(&mut self, notice: Notice, ends: Ends) {
+    fn noticed(&mut self, notice: Notice, ends: Ends) {
         let message = |event: &dsi_netlink::Event, path| v1::AuditEvent {
             path,
             source_process: ends.source,

@@ -17,7 +17,7 @@ use dsi_transport::address::ServerAddress;
 use tokio::time::{sleep, timeout};
 
 use crate::membership::boot::log_to_console;
-use crate::membership::identity::join::{JoinOptions, PoolOptions, enrol};
+use crate::membership::identity::join::{JoinOptions, enrol};
 use crate::membership::identity::membership::{self, MembershipError};
 use crate::membership::identity::token_file;
 use crate::network::mesh;
@@ -194,7 +194,7 @@ async fn try_join(
     }
     let missing = || format!("there is no token; put one into {TOKEN_FILE}");
     let token = token_file::read(&find_token().ok_or_else(missing)?)?;
-    Ok(enrol(directory, &token, (options, &PoolOptions::default()), None).await?)
+    Ok(enrol(directory, &token, options, None).await?)
 }
 
 async fn await_policy(directory: &Directory) {

@@ -9,7 +9,7 @@ use dsi_pki::PrivateKey;
 use dsi_signin::{challenge::binding, cloud::Metadata};
 use dsi_testing::block_until_ok;
 use serde_json::{Value, json};
-use smd::membership::identity::join::{JoinOptions, PoolOptions, join_with};
+use smd::membership::identity::join::{JoinOptions, join};
 use smd::store::directory::Directory;
 
 use super::{Staged, changed, now};
@@ -63,11 +63,12 @@ impl Staged {
         static HOST: AtomicU8 = AtomicU8::new(1);
         let host = HOST.fetch_add(1, Ordering::Relaxed);
         let directory = Directory::new(&self.file(&format!("node{host}")));
-        let options = JoinOptions::at(&[[10, 9, 0, host].into()]);
-        let in_pool = PoolOptions::new(Some(name), Some(&self.metadata_url(machine)));
-        let joined = self
-            .runtime
-            .block_on(join_with(&directory, token, &options, &in_pool));
+        let options = JoinOptions {
+            name: Some(name.to_owned()),
+            metadata_url: Some(self.metadata_url(machine)),
+            ..JoinOptions::at(&[[10, 9, 0, host].into()])
+        };
+        let joined = self.runtime.block_on(join(&directory, token, &options));
         joined.map(|_| directory).map_err(|it| it.to_string())
     }
 

@@ -11,7 +11,6 @@ use super::Notice;
 /// The receive buffer overruns of one audit socket.
 #[derive(Default)]
 pub(super) struct Overruns {
-    pub count: u64,
     /// The socket has reported an overrun, and its queue has not been seen empty since.
     pub is_dropping: bool,
     /// The last value of the socket's drop counter.
@@ -23,7 +22,6 @@ pub(super) struct Overruns {
 impl Overruns {
     /// Records an `ENOBUFS`.
     pub fn begin(&mut self) {
-        self.count += 1;
         self.is_dropping = true;
     }
 
@@ -111,24 +109,13 @@ mod tests {
         let (mut subscription, capacity) = (subscription(), capacity());
         for lost in [0, 300, 0, 41] {
             fill(subscription.channel.socket(), capacity + lost);
-            let next = || {
-                subscription
-                    .receive_with_path(Some(Duration::ZERO))
-                    .unwrap()
-            };
+            let next = || subscription.receive(Duration::ZERO).unwrap();
             let notices: Vec<_> = std::iter::from_fn(next).collect();
             assert_eq!(
                 notices,
                 Vec::from_iter((lost > 0).then_some(Notice::Dropped(lost)))
             );
         }
-        assert_eq!(subscription.overruns(), 2);
-
-        fill(subscription.channel.socket(), capacity + 5);
-        assert_eq!(
-            subscription.receive(Some(Duration::ZERO)).unwrap(),
-            Some(Notice::Lost)
-        );
     }
 
     #[test]

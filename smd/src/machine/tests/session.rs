@@ -1,6 +1,7 @@
 //! Reconnecting, and the order of outgoing messages.
 
 use super::*;
+use crate::observe::audit::{Collected, Ends};
 
 #[test]
 fn reconnects_back_off_until_a_server_sends_a_message() {
@@ -60,7 +61,10 @@ fn events_wait_for_a_server_and_come_after_the_report() {
         instance: 0x1234_5678_0bad_cafe,
         phase: Some(dsi_netlink::Phase::Installation),
     };
-    world.feed(Event::Notice(Notice::Denial(Box::new(event))));
+    world.feed(Event::Collected(Collected {
+        notices: vec![(Notice::Denial(Box::new(event)), Ends::default())],
+        report: v1::FlowReport::default(),
+    }));
     assert!(!world.machine.has_outgoing() && world.machine.next_outgoing().is_none());
     world.feed(Event::Connected);
     let bodies: Vec<_> = std::iter::from_fn(|| world.machine.next_outgoing())

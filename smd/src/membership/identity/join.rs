@@ -90,41 +90,14 @@ pub enum JoinError {
     /// The machine certificate or its key cannot be used to prove possession.
     #[error(transparent)]
     Possession(#[from] AttestationError),
-}
-
-/// A [`JoinError`], or the failure of the machine's cloud.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum EnrolError {
-    /// The join has failed.
+    /// The cloud's metadata service has given no evidence.
     #[error(transparent)]
-    Join(JoinError),
-    /// The metadata service has given no evidence.
-    #[error(transparent)]
-    Cloud(Refusal),
+    Cloud(#[from] Refusal),
 }
 
-impl<E: Into<JoinError>> From<E> for EnrolError {
-    fn from(error: E) -> Self {
-        Self::Join(error.into())
-    }
-}
-
-/// What a machine with a pool's token may choose.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct PoolOptions {
-    name: Option<String>,
-    metadata: Metadata,
-}
-
-impl PoolOptions {
-    /// The node's name, and the URL of its cloud's metadata service. Each has a default.
-    pub fn new(name: Option<&str>, metadata_url: Option<&str>) -> Self {
-        Self {
-            name: name.map(str::to_owned),
-            metadata: metadata_url.map(Metadata::at).unwrap_or_default(),
-        }
+impl From<Status> for JoinError {
+    fn from(status: Status) -> Self {
+        Self::Refused(Box::new(status))
     }
 }
 
@@ -138,6 +111,10 @@ pub struct JoinOptions {
     pub tpm: Option<String>,
     /// The files with the machine's certificate from its owner's CA, and with the certificate's key.
     pub certificate: Option<(PathBuf, PathBuf)>,
+    /// The node's name, if the token is a pool's; `None` derives it from the host name.
+    pub name: Option<String>,
+    /// The URL of the cloud's metadata service; `None` for the usual one.
+    pub metadata_url: Option<String>,
 }
 
 impl JoinOptions {
@@ -182,45 +159,26 @@ pub async fn join(
     token: &JoinToken,
     options: &JoinOptions,
 ) -> Result<NodeDescription, JoinError> {
-    let joined = join_with(directory, token, options, &PoolOptions::default()).await;
-    joined.map_err(|error| match error {
-        EnrolError::Join(error) => error,
-        EnrolError::Cloud(why) => {
-            JoinError::Refused(Status::unauthenticated(why.to_string()).into())
-        }
-    })
-}
-
-/// Like [`join`], with the choices that a pool's token leaves open.
-///
-/// # Errors
-/// See [`EnrolError`].
-pub async fn join_with(
-    directory: &Directory,
-    token: &JoinToken,
-    options: &JoinOptions,
-    in_pool: &PoolOptions,
-) -> Result<NodeDescription, EnrolError> {
     let member = match directory.identity() {
         Ok(identity) => Some(identity),
         Err(PersistError::NotJoined(_)) => None,
         Err(error) => return Err(error.into()),
     };
     let is_other =
-        |member: &Identity| member.node.name != *in_pool.name.as_ref().unwrap_or(&token.name);
+        |member: &Identity| member.node.name != *options.name.as_ref().unwrap_or(&token.name);
     if member.as_ref().is_some_and(is_other) {
-        return Err(JoinError::Joined(directory.path().to_owned()).into());
+        return Err(JoinError::Joined(directory.path().to_owned()));
     }
-    enrol(directory, token, (options, in_pool), member).await
+    enrol(directory, token, options, member).await
 }
 
 /// Enrols the machine, as a new node unless `member` is given. A former identity in the directory is replaced only on success.
 pub(crate) async fn enrol(
     directory: &Directory,
     token: &JoinToken,
-    (options, in_pool): (&JoinOptions, &PoolOptions),
+    options: &JoinOptions,
     member: Option<Identity>,
-) -> Result<NodeDescription, EnrolError> {
+) -> Result<NodeDescription, JoinError> {
     // Store the key before the token is spent on it, so that the same command can resume an interrupted join.
     let which = format!("{:02x?}", Challenge::new(&token.secret, &[]).digest());
     let kept = directory.joining(&which);
@@ -230,7 +188,12 @@ pub(crate) async fn enrol(
         .save_joining(&which, &key)
         .map_err(JoinError::Directory)?;
     let cloud = token.pool().filter(|_| token.secret.is_none());
-    let cloud = cloud.map(|pool| (pool, &in_pool.metadata));
+    let metadata = options
+        .metadata_url
+        .as_deref()
+        .map(Metadata::at)
+        .unwrap_or_default();
+    let cloud = cloud.map(|pool| (pool, &metadata));
     let mut token = token.clone();
     if token.pool().is_some() {
         // A machine's certificate is for its host name.
@@ -243,7 +206,7 @@ pub(crate) async fn enrol(
             .nodename()
             .to_string_lossy()
             .into_owned();
-        token.name = (in_pool.name.clone()).unwrap_or_else(|| own_name(&host, suffix.as_deref()));
+        token.name = (options.name.clone()).unwrap_or_else(|| own_name(&host, suffix.as_deref()));
     }
     let token = &token;
     let csr_der = key.signing_request(&token.name)?;
@@ -272,9 +235,7 @@ pub(crate) async fn enrol(
     };
     let mut response = match ask_as(cloud, &leader, request.clone()).await {
         // The join token may allow only some of the node's addresses.
-        Err(EnrolError::Join(JoinError::Refused(status)))
-            if names_any(&status, &addresses[required..]) =>
-        {
+        Err(JoinError::Refused(status)) if names_any(&status, &addresses[required..]) => {
             tracing::info!(
                 "retrying without the other address family: {}",
                 status.message()
@@ -298,8 +259,7 @@ pub(crate) async fn enrol(
         if member.node.cluster != node.cluster {
             return Err(JoinError::Answer(
                 "the server belongs to a different cluster than this node",
-            )
-            .into());
+            ));
         }
         // A node that joins again keeps its trust anchor for policies.
         anchor_der = member.anchor_der;
@@ -380,14 +340,11 @@ async fn ask_as(
     cloud: Option<(&str, &Metadata)>,
     leader: &Leader,
     request: JoinRequest,
-) -> Result<JoinResponse, EnrolError> {
-    let Some((pool, metadata)) = cloud else {
-        return Ok(ask(leader, request).await?);
-    };
-    let answer = cloud::join(leader, pool, metadata, request)
-        .await
-        .map_err(EnrolError::Cloud)?;
-    Ok(answer.map_err(|status| JoinError::Refused(Box::new(status)))?)
+) -> Result<JoinResponse, JoinError> {
+    match cloud {
+        Some((pool, metadata)) => cloud::join(leader, pool, metadata, request).await,
+        None => ask(leader, request).await,
+    }
 }
 
 async fn ask(leader: &Leader, request: JoinRequest) -> Result<JoinResponse, JoinError> {
@@ -395,8 +352,7 @@ async fn ask(leader: &Leader, request: JoinRequest) -> Result<JoinResponse, Join
         .max_decoding_message_size(MAX_RESPONSE)
         .join(request)
         .await;
-    let answer = answer.map_err(|status| JoinError::Refused(Box::new(status)))?;
-    Ok(answer.into_inner())
+    Ok(answer?.into_inner())
 }
 
 fn check(

@@ -66,17 +66,11 @@ pub trait Processes: Send {
     /// Whether a path leads to the program or script that a process runs.
     fn runs(&self, process: &Process, path: &[u8]) -> bool;
     /// The aliases of the node's units: each with the unit that it stands for.
-    fn aliases(&self) -> Vec<(String, String)> {
-        Vec::new()
-    }
+    fn aliases(&self) -> Vec<(String, String)>;
     /// The container of a process.
-    fn membership(&self, _process: &Process) -> Membership {
-        Membership::Host
-    }
+    fn membership(&self, process: &Process) -> Membership;
     /// Whether a process that is [`Membership::Unmanaged`] is in a container, and not in a snap or an engine's plugin.
-    fn is_in_container(&self, _process: &Process) -> bool {
-        true
-    }
+    fn is_in_container(&self, process: &Process) -> bool;
     /// The file label of a process's executable.
     fn label(&self, process: &Process) -> Option<ScId>;
     /// Whether any of these processes holds an established TCP connection.
@@ -84,23 +78,13 @@ pub trait Processes: Send {
     /// Moves a process from `default` into a zone.
     fn adopt(&mut self, process: &Process, zone: ScId) -> Result<(), NetlinkError>;
     /// The ScIDs that have processes. This can be cheaper than [`Self::list`].
-    fn zones(&mut self) -> Result<BTreeSet<ScId>, ScanError> {
-        Ok(self.list()?.iter().map(|it| it.zone).collect())
-    }
+    fn zones(&mut self) -> Result<BTreeSet<ScId>, ScanError>;
     /// The root directory in which the node's units and programs are installed; `None` if it is not accessible.
-    fn root(&self) -> Option<PathBuf> {
-        None
-    }
+    fn root(&self) -> Option<PathBuf>;
     /// The path of a process's executable.
-    fn program(&self, _process: &Process) -> Option<String> {
-        None
-    }
+    fn program(&self, process: &Process) -> Option<String>;
     /// Whether a process holds a socket on which it waits for clients.
-    fn listens(&self, _process: &Process, _known: &mut Listeners) -> bool {
-        false
-    }
+    fn listens(&self, process: &Process, known: &mut Listeners) -> bool;
     /// Restarts a unit if it runs, and no other unit with it. Returns when it has started, or with why it has not.
-    fn restart(&self, _unit: &str) -> Result<(), String> {
-        Err("this node cannot restart units".to_owned())
-    }
+    fn restart(&self, unit: &str) -> Result<(), String>;
 }

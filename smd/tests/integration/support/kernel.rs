@@ -356,6 +356,14 @@ impl Processes for FakeKernel {
             .map_or(Membership::Host, |it| it.membership)
     }
 
+    fn aliases(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    fn is_in_container(&self, _: &Process) -> bool {
+        true
+    }
+
     fn label(&self, process: &Process) -> Option<ScId> {
         self.find(process)?.label
     }
