@@ -8,7 +8,7 @@ use dsi_api::v1::Transport;
 use dsi_daemon::watchdog::Progress;
 use dsi_engine::label::OPTION_TYPE;
 use dsi_engine::network::{MAX_BLOCKED, is_label_option, is_link_local};
-use dsi_netlink::{NetlinkError, Phase, TxKey};
+use dsi_netlink::{NetlinkError, TxKey};
 use ipnet::IpNet;
 use rustix::io::Errno;
 

@@ -18,5 +18,5 @@ pub(crate) use self::event::message;
 pub(crate) use self::limits::Limits;
 pub(crate) use self::listener::Listener;
 pub(crate) use self::owners::Ends;
-pub(crate) use self::queue::{ALARMS, QUEUE, Queue};
+pub(crate) use self::queue::Queue;
 pub(crate) use self::recorder::Collected;

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use dsi_engine::ScId;
 use dsi_netlink::NetlinkError;
-use rustix::io::Errno;
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio_util::sync::{CancellationToken, DropGuard};
 

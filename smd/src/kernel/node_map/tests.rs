@@ -2,7 +2,7 @@
 mod effort;
 
 use dsi_api::v1;
-use dsi_netlink::{Mode, NodeEntry, Status};
+use dsi_netlink::{Mode, NodeEntry, Phase, Status};
 use proptest::prelude::*;
 
 use super::*;

@@ -15,7 +15,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use crate::network::nft::{NftError, Table};
 use crate::network::perimeter::openings::{self, Openings, Traffic};
 use crate::network::perimeter::ruleset::Ruleset;
-use crate::network::perimeter::{SSH_PORT, now, open_ports};
+use crate::network::perimeter::{SSH_PORT, open_ports};
 use crate::store::directory::Directory;
 
 /// The family and name of the table. The package's `postrm` removes it too.
@@ -62,7 +62,7 @@ fn stored_definition(directory: &Directory) -> Option<String> {
     let phase = own.and_then(|node| Phase::from_name(&node.phase));
     let moment = Moment {
         phase: phase.unwrap_or(Phase::Execution),
-        time: now(),
+        time: dsi_time::now().as_secs(),
     };
     definition(
         image.and_then(Result::ok).as_ref(),
