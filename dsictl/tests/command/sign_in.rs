@@ -55,7 +55,13 @@ impl Deref for Staged {
 
 fn order(url: &str, order: &Value) -> String {
     let request = Request::post(url).body(order.to_string().into_bytes());
-    let reply = Web::default().send(request.unwrap()).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let reply = runtime
+        .block_on(Web::default().send(request.unwrap()))
+        .unwrap();
     String::from_utf8(reply.into_body()).unwrap()
 }
 
