@@ -10,7 +10,8 @@
 //! nothing to the kernel that it has not verified. When it stops, the kernel keeps enforcing.
 
 #![forbid(unsafe_code)]
-#![warn(unreachable_pub)]
+// The unit tests include files of other crates.
+#![cfg_attr(not(test), warn(unreachable_pub))]
 
 pub mod driver;
 pub mod kernel;

@@ -145,7 +145,7 @@ async fn become_member(directory: &Directory, options: &JoinOptions) -> Result<(
 /// Makes the other nodes `outside` to the kernel, as this machine is to them. Otherwise it would answer them in a tunnel
 /// that they have closed.
 async fn forget_nodes(directory: &Directory) -> Result<(), Failure> {
-    let own = u32::from(directory.identity()?.node.snid);
+    let own = directory.identity()?.node.snid;
     let mut module = Netlink::open()?;
     let nodes = module.node_list()?;
     let others: BTreeSet<u32> = nodes.iter().map(|node| node.snid).collect();

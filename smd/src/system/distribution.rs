@@ -49,14 +49,6 @@ impl Family {
         }
     }
 
-    /// The command that removes DSI.
-    pub(crate) fn remove_dsi(self) -> &'static str {
-        match self {
-            Self::RedHat => "dnf remove --setopt=protected_packages= dsi",
-            _ => "apt purge dsi",
-        }
-    }
-
     /// The command that rebuilds the initramfs of every kernel.
     pub(crate) fn rebuild_initramfs(self) -> &'static str {
         match self {

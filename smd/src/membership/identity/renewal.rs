@@ -71,25 +71,25 @@ impl From<tonic::Status> for RenewalError {
 
 /// The service that renews the manager's certificate.
 #[derive(Clone)]
-pub struct Renewal {
+pub(crate) struct Renewal {
     /// The node's directory, which has the certificate.
-    pub directory: Directory,
+    pub(crate) directory: Directory,
     /// The addresses of the servers.
-    pub servers: watch::Receiver<Vec<ServerAddress>>,
+    pub(crate) servers: watch::Receiver<Vec<ServerAddress>>,
     /// The root certificates that the connected server has announced.
-    pub roots: watch::Receiver<Roots>,
+    pub(crate) roots: watch::Receiver<Roots>,
     /// The wall clock.
-    pub clock: Clock,
+    pub(crate) clock: Clock,
     /// How often the expiry is checked, and the first pause after a failure.
-    pub timing: Timing,
+    pub(crate) timing: Timing,
     /// The manager's metrics, which count renewals and failures.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 impl Renewal {
     /// Renews the certificate whenever it is due. Never returns. The wall clock is polled, because a timer stops during a suspend
     /// and does not notice that the clock was set.
-    pub async fn keep(self) {
+    pub(crate) async fn keep(self) {
         let mut pause = self.timing.reconnect_first;
         // True until a server has seen the newest certificate. Until then, the previous key is still valid.
         let mut unused = false;

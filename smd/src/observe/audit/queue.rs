@@ -91,11 +91,6 @@ impl Queue {
         self.new_events() + unanswered.sum::<usize>()
     }
 
-    /// Whether a server has acknowledged everything that was queued.
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.has_new() && self.unanswered.is_empty()
-    }
-
     /// Whether an audit batch can be sent now.
     pub(crate) fn has_next(&self) -> bool {
         self.sent < self.unanswered.len()
@@ -324,7 +319,7 @@ mod tests {
         assert_eq!(sequences(&mut queue), [3]);
         queue.taken(3);
         queue.connected();
-        assert!(queue.is_empty() && queue.next_batch().is_none());
+        assert!(queue.unanswered.is_empty() && queue.next_batch().is_none());
     }
 
     #[test]
