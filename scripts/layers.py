@@ -27,8 +27,17 @@ MODULES = {
     "smd/src": [
         "driver",
         "machine",
-        "REST",
-        "config distribution file_label metrics peers service_link store supervisor systemctl time units",
+        "zone_identity",
+        "membership",
+        "observe",
+        "kernel",
+        "zones",
+        "preflight",
+        "network",
+        "store",
+        "runtime",
+        "peers",
+        "system",
     ],
     "ssd/src": [
         "app",
@@ -55,33 +64,22 @@ MODULES = {
 
 # The crates, in the same form, by directory.
 CRATES = [
-    "dsictl",
-    "smd ssd",
-    "lib/bootstrap",
+    "dsictl smd ssd",
+    "lib/bootstrap lib/node",
     "lib/advisor lib/bundle lib/daemon lib/enrolment lib/manual lib/signin",
     "lib/transport",
     "lib/api lib/storage",
     "dsp-schema lib/netlink lib/pki",
-    "dsm/engine",
+    "dsm/engine lib/time",
 ]
 TEST_SUPPORT = {"lib/reference", "lib/testing"}
-
-# All that dsictl may use of the daemons' crates, and why.
-DAEMON_PATHS = {
-    "smd::config": "`doctor` reads the manager's configuration as the manager does",
-    "smd::preflight": "`doctor` asks SELinux what `smd preflight` asks",
-    "smd::store::directory": "`doctor` reads the manager's directory",
-    "smd::inspection": "`ps` and `sockets` list this machine without a server",
-    "smd::containers": "`policy infer` describes this machine's containers",
-    "smd::is_tunnelled": "`bench` looks this machine's route up as the manager does",
-}
 
 COMMENT_OR_LITERAL = re.compile(
     r"""//[^\n]*|/\*.*?\*/|\b[bc]?r(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""",
     re.DOTALL,
 )
 EXEMPT = re.compile(r"#\[cfg\(test\)\]")
-PATH_START = re.compile(r"(?<![\w:])(?:crate|super|smd|ssd)::")
+PATH_START = re.compile(r"(?<![\w:])(?:crate|super)::")
 TOKEN = re.compile(r"\s*(\w+|::|\S)")
 
 
@@ -138,7 +136,7 @@ def expand(code: str, start: int) -> Iterator[tuple[int, list[str]]]:
 
 
 def imports(module: list[str], source: str) -> Iterator[tuple[int, list[str]]]:
-    """The line and absolute form of each path into this crate or a daemon's."""
+    """The line and absolute form of each path into this crate."""
     code = checked_code(source)
     for start in PATH_START.finditer(code):
         for at, path in expand(code, start.start()):
@@ -166,17 +164,14 @@ def check_file(root: str, file: str, source: str) -> Iterator[str]:
         return
     for line, path in imports(module, source):
         name = "::".join(path)
-        if path[0] == "crate":
-            target = depth_of(layers, path[1])
-            if target is None and (Path(root, path[1]).is_dir() or Path(root, f"{path[1]}.rs").is_file()):
-                target = depth_of(layers, "REST")
-            if target is not None and target < own:
-                yield (
-                    f"{file}:{line}: `{module[0]}` imports `{name}` from a higher layer; "
-                    f"move that item down to `{module[0]}` or below, or move its user up"
-                )
-        elif root == "dsictl/src" and not any(f"{name}::".startswith(f"{it}::") for it in DAEMON_PATHS):
-            yield f"{file}:{line}: dsictl imports `{name}`; move that item to lib/, and re-export it in {path[0]}"
+        target = depth_of(layers, path[1])
+        if target is None and (Path(root, path[1]).is_dir() or Path(root, f"{path[1]}.rs").is_file()):
+            target = depth_of(layers, "REST")
+        if target is not None and target < own:
+            yield (
+                f"{file}:{line}: `{module[0]}` imports `{name}` from a higher layer; "
+                f"move that item down to `{module[0]}` or below, or move its user up"
+            )
 
 
 def check_manifest(crate: str, manifest: str, directories: dict[str, str]) -> Iterator[str]:
@@ -212,7 +207,7 @@ def check_repository() -> Iterator[str]:
 
 def test_the_check() -> None:
     """Fails unless planted imports are found, each on its line, and exempt ones are not."""
-    store, hook, command = "ssd/src/store/disk/mod.rs", "dsm/state/keys.rs", "dsictl/src/commands/ps.rs"
+    store, hook = "ssd/src/store/disk/mod.rs", "dsm/state/keys.rs"
     cases: list[tuple[str, str, str, list[int]]] = [
         ("ssd/src", store, "use crate::api::Admin;", [1]),
         ("ssd/src", store, "use crate::{\nstate::{A, B as C},\napp::{self},\napi,\n};", [3, 4]),
@@ -222,7 +217,6 @@ def test_the_check() -> None:
         ("ssd/src", "ssd/src/store/tests/a.rs", "use crate::api;", []),
         ("ssd/src", "ssd/src/new.rs", "", [1]),
         ("dsm", hook, "use crate::sys::a;\nuse crate::hooks::b;", [2]),
-        ("dsictl/src", command, "use ssd::{config::A,\nstate::B};", [1, 2]),
     ]
     for root, file, source, lines in cases:
         found = [int(error.split(":")[1]) for error in check_file(root, file, source)]

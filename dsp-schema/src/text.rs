@@ -2,7 +2,6 @@
 //! Text helpers: the characters that separate values, attribute values, and the format of times.
 
 use dsi_engine::text::is_unprintable;
-use std::time::{Duration, UNIX_EPOCH};
 
 /// Whether a character is a no-break space, which is common in text copied from a web page or a word processor.
 pub(crate) fn is_no_break_space(c: char) -> bool {
@@ -29,7 +28,7 @@ pub(crate) fn rfc3339(second: u128) -> String {
     /// The end of the year 9999, the last time that RFC 3339 can express.
     const LAST: u64 = 253_402_300_799;
     let second = u64::try_from(second).unwrap_or(LAST).min(LAST);
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(second)).to_string()
+    humantime::format_rfc3339_seconds(dsi_time::from_seconds(second.cast_signed())).to_string()
 }
 
 /// Escapes a text as an attribute value. A character that is invisible, or that XML cannot hold, becomes a question mark.

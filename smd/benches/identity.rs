@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use dsi_api::spiffe::X509svidRequest;
+use dsi_node::config::Config;
 use dsi_testing::{Cluster, until};
 use prost::Message as _;
 use serde_json::{Value, json};
-use smd::config::Config;
 use smd::driver::Manager;
-use smd::time::Timing;
+use smd::runtime::time::Timing;
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};

@@ -6,49 +6,26 @@
 //!     └──State, AuditBatch─────────────────────┘  └──────────────── audit thread ◀──multicast──┘
 //! ```
 //!
-//! [`machine`] makes the decisions and does no I/O; [`driver`] executes them. The manager never parses a policy's XML, and passes
+//! `machine` makes the decisions and does no I/O; [`driver`] executes them. The manager never parses a policy's XML, and passes
 //! nothing to the kernel that it has not verified. When it stops, the kernel keeps enforcing.
 
 #![forbid(unsafe_code)]
+// The unit tests include files of other crates.
+#![cfg_attr(not(test), warn(unreachable_pub))]
 
-pub mod audit;
-pub mod autojoin;
-pub mod boot;
-pub mod boot_guard;
-pub mod cluster;
-mod compat;
-pub mod config;
-pub mod containers;
-mod distribution;
 pub mod driver;
-mod file_label;
-mod hosts;
-pub mod identity;
-pub mod inspection;
-mod interfaces;
 pub mod kernel;
-pub mod leave;
-pub mod machine;
-mod mesh;
-pub mod metrics;
-mod nft;
+mod machine;
+pub mod membership;
+mod network;
+mod observe;
 pub mod peers;
-mod perimeter;
-mod pods;
 pub mod preflight;
-mod recent;
-pub mod scan;
-pub mod service_link;
+pub mod runtime;
 pub mod store;
-pub mod supervisor;
-mod systemctl;
-pub mod time;
-mod units;
-pub mod workload;
-
-#[doc(hidden)]
-pub use self::compat::*;
-pub use self::mesh::is_tunnelled;
+mod system;
+mod zone_identity;
+pub mod zones;
 
 // Using `dsi-testing` would link the server into the unit tests.
 #[cfg(test)]

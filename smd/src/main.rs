@@ -12,20 +12,19 @@ use dsi_bundle::boot::BootPolicy;
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
 use dsi_enrolment::attestation;
+use dsi_node::config::{Config, DEFAULT_DIRECTORY, MARKER};
 use dsi_storage::{files, secrets};
 use dsi_transport::resolve;
-use smd::autojoin;
-use smd::boot::{self, TrustedBoot};
-use smd::boot_guard;
-use smd::config::{Config, DEFAULT_DIRECTORY, MARKER};
 use smd::driver::Manager;
-use smd::identity::join::{JoinOptions, PoolOptions, join_with};
-use smd::identity::{secondary, token_file, tpm};
 use smd::kernel::RunningKernel;
-use smd::leave::{ManagerLock, leave, reset};
+use smd::membership::boot::{self, TrustedBoot};
+use smd::membership::identity::join::{JoinOptions, join};
+use smd::membership::identity::{secondary, token_file, tpm};
+use smd::membership::leave::{ManagerLock, leave, reset};
+use smd::membership::{autojoin, boot_guard};
 use smd::preflight;
+use smd::runtime::time::Timing;
 use smd::store::directory::Directory;
-use smd::time::Timing;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The DSI security manager. It runs on every node and connects the kernel module to the servers.
@@ -205,6 +204,7 @@ impl Machine {
             addresses: self.address.clone(),
             tpm: Some(self.tpm_device.clone()),
             certificate: self.certificate.clone().zip(self.key.clone()),
+            ..JoinOptions::default()
         }
     }
 }
@@ -369,13 +369,12 @@ fn run_join(arguments: &Join) -> Result<(), Failure> {
     // A machine may join before it has its kernel or module, so an obstacle does not stop it.
     preflight::check(Path::new("/")).log();
     let directory = Directory::new(&arguments.dir);
-    let in_pool = PoolOptions::new(arguments.name.as_deref(), arguments.metadata_url.as_deref());
-    let node = block_on(join_with(
-        &directory,
-        &token,
-        &arguments.machine.options(),
-        &in_pool,
-    ))?;
+    let options = JoinOptions {
+        name: arguments.name.clone(),
+        metadata_url: arguments.metadata_url.clone(),
+        ..arguments.machine.options()
+    };
+    let node = block_on(join(&directory, &token, &options))?;
     resolve::persist_in(&arguments.dir);
     tracing::info!(
         node = node.name,
@@ -471,20 +470,24 @@ mod tests {
     #[test]
     fn reference_page_is_current() {
         let settings = [
-            dsi_reference::settings(include_str!("config.rs"), "", "File"),
-            dsi_reference::settings(include_str!("config.rs"), "relay.", "Upstream"),
+            dsi_reference::settings(include_str!("../../lib/node/src/config.rs"), "", "File"),
             dsi_reference::settings(
-                include_str!("config/identity.rs"),
+                include_str!("../../lib/node/src/config.rs"),
+                "relay.",
+                "Upstream",
+            ),
+            dsi_reference::settings(
+                include_str!("../../lib/node/src/config/identity.rs"),
                 "identity.",
                 "IdentitySettings",
             ),
         ];
         let sources = [
-            include_str!("metrics.rs"),
-            include_str!("metrics/containers.rs"),
-            include_str!("metrics/hosts.rs"),
-            include_str!("metrics/mesh.rs"),
-            include_str!("metrics/identity.rs"),
+            include_str!("runtime/metrics.rs"),
+            include_str!("runtime/metrics/containers.rs"),
+            include_str!("runtime/metrics/hosts.rs"),
+            include_str!("runtime/metrics/mesh.rs"),
+            include_str!("runtime/metrics/identity.rs"),
         ];
         // A module's comment is valid only at the start of a file.
         let metrics = dsi_reference::metrics(&sources.concat().replace("//!", "//"), "dsi_smd");

@@ -58,9 +58,6 @@ pub enum PeersError {
     OtherBase,
 }
 
-#[doc(hidden)]
-pub use PeersError as PeersFault;
-
 /// A key that is wiped when it is dropped. It is boxed, so that moving it leaves no copy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Box<[u8; 16]>);
@@ -200,7 +197,7 @@ pub struct StoredPeers {
     /// The keys of at most two epochs, sorted by epoch.
     #[prost(message, repeated, tag = "2")]
     pub keys: Vec<v1::Keys>,
-    /// The server's identifier for this map and these keys, on which updates are based. Empty if they arrived separately.
+    /// The server's identifier for this map and these keys, on which updates are based. Empty if the server must send all of them.
     #[prost(bytes = "vec", tag = "3")]
     pub tag: Vec<u8>,
     /// How long the other nodes are trusted while no server is reachable, in seconds; 0 means no limit.
@@ -281,7 +278,7 @@ impl StoredPeers {
     }
 
     /// Like [`Self::without`], and blocks the addresses of those nodes until a server sends its own list.
-    pub fn blocking(&self, is_revoked: impl Fn(u32) -> bool) -> Option<Self> {
+    pub(crate) fn blocking(&self, is_revoked: impl Fn(u32) -> bool) -> Option<Self> {
         let mut left = self.without(&is_revoked)?;
         let mut blocked = Vec::new();
         for node in self
@@ -304,21 +301,6 @@ impl StoredPeers {
         blocked.append(&mut left.blocked);
         left.blocked = blocked;
         Some(left)
-    }
-
-    /// Adds a server's keys of one epoch. The two newest epochs are kept, and at most one is active.
-    pub fn take_keys(&mut self, keys: v1::Keys) {
-        if keys.active {
-            self.keys.iter_mut().for_each(|known| known.active = false);
-        }
-        for old in self.keys.extract_if(.., |known| known.epoch == keys.epoch) {
-            wipe(old);
-        }
-        self.keys.push(keys);
-        self.keys.sort_by_key(|known| known.epoch);
-        while self.keys.len() > 2 {
-            wipe(self.keys.remove(0));
-        }
     }
 
     /// Validates the stored map and keys; `None` if there is no map.
@@ -375,30 +357,6 @@ mod tests {
             self_snid: 1,
             network: None,
         }
-    }
-
-    #[test]
-    fn keys_of_the_two_newest_epochs_are_kept_and_one_is_active() {
-        let mut stored = StoredPeers::default();
-        let keys = |epoch, active| v1::Keys {
-            epoch,
-            active,
-            ..v1::Keys::default()
-        };
-        let known = |stored: &StoredPeers| -> Vec<(u32, bool)> {
-            let known = stored.keys.iter();
-            known.map(|keys| (keys.epoch, keys.active)).collect()
-        };
-        stored.take_keys(keys(1, true));
-        stored.take_keys(keys(2, false));
-        assert_eq!(known(&stored), [(1, true), (2, false)]);
-        stored.take_keys(keys(2, true));
-        stored.take_keys(keys(1, false));
-        assert_eq!(known(&stored), [(1, false), (2, true)]);
-        // The node was offline for two key rotations.
-        stored.take_keys(keys(4, true));
-        stored.take_keys(keys(3, false));
-        assert_eq!(known(&stored), [(3, false), (4, true)]);
     }
 
     #[test]

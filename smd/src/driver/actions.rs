@@ -7,8 +7,10 @@ use dsi_storage::files::FileError;
 use tokio::task::JoinSet;
 
 use super::event_loop::Driver;
-use crate::cluster::connection::Connection;
-use crate::machine::{Action, Event, Stored};
+use crate::machine::{Action, Event};
+use crate::membership::cluster::connection::Connection;
+use crate::membership::cluster::relay;
+use crate::store::Stored;
 use crate::store::pending::StateFile;
 use crate::store::selectors::Selector;
 
@@ -30,7 +32,7 @@ impl<F: FnOnce()> Driver<F> {
                         Err("no relay is configured".to_owned()),
                     ));
                 };
-                let fetched = relay.fetch(self.directory.clone(), version);
+                let fetched = relay::fetch(relay, self.directory.clone(), version);
                 self.fetching = (version, JoinSet::from_iter([fetched]));
             }
             Action::Connect(mut hello) => {
@@ -38,9 +40,6 @@ impl<F: FnOnce()> Driver<F> {
                 hello.has_relay = self.config.relay.is_some();
                 self.announced_format = self.image_format.load(Ordering::Relaxed);
                 hello.image_format = self.announced_format;
-                hello
-                    .contacts
-                    .take_if(|_| !self.can_fetch.load(Ordering::Relaxed));
                 self.link = Some(Connection::start(
                     self.directory.clone(),
                     self.servers.borrow().clone(),

@@ -7,32 +7,32 @@ use std::time::SystemTime;
 
 use dsi_daemon::boot;
 use dsi_daemon::watchdog::Watchdog;
+use dsi_node::config::Config;
+use dsi_node::files::{Identity, PersistError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
-use crate::audit::{Collector, Limits, Listener};
-use crate::boot::TrustedBoot;
-use crate::cluster::gossip::Gossip;
-use crate::config::Config;
-use crate::hosts::Hosts;
-use crate::identity::renewal::Renewal;
-use crate::inspection::Inspector;
-use crate::interfaces::Watcher;
-use crate::kernel::KernelAccess;
-use crate::kernel::key_requests;
 use crate::kernel::operations::Executor;
 use crate::kernel::thread::KernelThread;
+use crate::kernel::{KernelAccess, key_requests};
 use crate::machine::Machine;
-use crate::metrics::Metrics;
-use crate::pods::{Keeper, Pods};
-use crate::scan::Scanner;
-use crate::service_link::ServiceLinks;
-use crate::store::directory::{Directory, Identity, PersistError};
-use crate::supervisor::{Service, ServiceHandle};
-use crate::time::{Clock, MonotonicClock, Now, Timing};
-use crate::workload::{Dependencies, Workload};
+use crate::membership::boot::TrustedBoot;
+use crate::membership::cluster::gossip::Gossip;
+use crate::membership::identity::renewal::Renewal;
+use crate::network::hosts::Hosts;
+use crate::network::interfaces::Watcher;
+use crate::network::pods::{Keeper, Pods};
+use crate::observe::audit::{Collector, Limits, Listener};
+use crate::observe::inspection::Inspector;
+use crate::runtime::metrics::Metrics;
+use crate::runtime::service_link::ServiceLinks;
+use crate::runtime::supervisor::{Service, ServiceHandle};
+use crate::runtime::time::{Clock, MonotonicClock, Now, Timing};
+use crate::store::directory::Directory;
+use crate::zone_identity::{Dependencies, Workload};
+use crate::zones::scan::Scanner;
 
 /// Why a manager could not start.
 #[derive(Debug, thiserror::Error)]
@@ -102,14 +102,14 @@ impl Manager {
         Self { monotonic, ..self }
     }
 
-    /// Makes the manager create this file once the kernel has a policy; see [`crate::boot_guard`].
+    /// Makes the manager create this file once the kernel has a policy; see [`crate::membership::boot_guard`].
     pub fn with_marker(self, marker: &Path) -> Self {
         let marker = Some(marker.to_owned());
         Self { marker, ..self }
     }
 
     /// Makes the manager continue a trusted boot, and record the stored policy's version in the TPM; see
-    /// [`crate::boot`].
+    /// [`crate::membership::boot`].
     pub fn with_boot(self, boot: TrustedBoot) -> Self {
         let boot = Some(boot);
         Self { boot, ..self }
@@ -191,7 +191,7 @@ impl Manager {
         let open = Box::new(move || access.processes());
         let access = self.access.clone();
         let lapses = Box::new(move || access.lapses());
-        let unselected = Arc::<crate::containers::Unselected>::default();
+        let unselected = Arc::<crate::zones::containers::Unselected>::default();
         let scanner = Scanner::start(
             open,
             lapses,
@@ -209,7 +209,7 @@ impl Manager {
             self.access.is_local(),
         );
         if self.access.is_local() {
-            crate::containers::start(
+            crate::zones::containers::start(
                 snid,
                 links.link("containers"),
                 unselected,
@@ -220,12 +220,15 @@ impl Manager {
             key_requests::start(links.link("key-requests"), watched("key-requests"))?;
         }
         let access_control = watched("access-control");
-        let operator = Executor::new(self.access.clone(), identity.clone())
-            .with_progress(access_control.progress().clone())
-            .with_hosts(hosts)
-            .with_cloud_identity(self.directory.is_cloud_member())
-            .reporting_to(links.link("access-control").server);
-        let (image_format, can_fetch) = (operator.image_format(), operator.can_fetch());
+        let operator = Executor::new(
+            self.access.clone(),
+            identity.clone(),
+            links.link("access-control").server,
+            access_control.progress().clone(),
+            hosts,
+            self.directory.is_cloud_member(),
+        );
+        let image_format = operator.image_format();
         let kernel = KernelThread::start(operator, access_control)?;
         // The seed determines the audit stream's ID, by which servers distinguish two runs of a manager.
         let seed = getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
@@ -251,7 +254,6 @@ impl Manager {
         let watcher = Watcher {
             node: identity.node.clone(),
             settings: address_settings.subscribe(),
-            access: self.access.clone(),
             link: links.link("addresses"),
             private_networks: links.private_networks.clone(),
             changes,
@@ -298,7 +300,6 @@ impl Manager {
             kernel,
             image_format,
             announced_format: 0,
-            can_fetch,
             scanner,
             host_reports,
             marker: self.marker.clone(),

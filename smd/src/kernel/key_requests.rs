@@ -6,8 +6,8 @@ use std::{io, thread};
 use dsi_api::v1::{Contacts, from_manager};
 use dsi_netlink::{KeyRequests, NetlinkError};
 
-use crate::service_link::ServiceLink;
-use crate::supervisor::{self, Service};
+use crate::runtime::service_link::ServiceLink;
+use crate::runtime::supervisor::{self, Service};
 
 /// How often the thread checks for a new module, or tries to subscribe.
 const POLL: Duration = Duration::from_millis(250);
@@ -19,7 +19,6 @@ pub(crate) fn start(link: ServiceLink, service: Service) -> io::Result<()> {
         while link.state.has_changed().is_ok() {
             match service.guard(|| forward(&link, &service)) {
                 Some(Ok(())) => {}
-                // An old module never requests label keys, and gets all of them in advance.
                 Some(Err(error)) => {
                     tracing::debug!(%error, "cannot receive the module's requests for keys");
                     thread::sleep(POLL);

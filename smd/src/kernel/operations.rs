@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use dsi_api::v1::{Contacts, SignerChange, from_manager};
 use dsi_bundle::policy::VerifiedPolicy;
@@ -10,18 +10,18 @@ use dsi_bundle::signers::Signers;
 use dsi_daemon::watchdog::Progress;
 use dsi_engine::image::{FORMAT, Image};
 use dsi_netlink::{NetlinkError, Status};
+use dsi_node::files::Identity;
 
-use super::access::{Kernel, KernelAccess};
+use super::access::{Kernel, KernelAccess, check_release};
 use super::node_map::LoadedMap;
-use crate::hosts::Hosts;
+use crate::network::hosts::Hosts;
 use crate::peers::{Peers, Taken};
 use crate::preflight;
-use crate::service_link::ServerLink;
-use crate::store::directory::Identity;
+use crate::runtime::service_link::ServerLink;
 
 /// An operation that the kernel thread runs on the module.
 #[derive(Clone, Debug)]
-pub enum Operation {
+pub(crate) enum Operation {
     /// Connects to the module and loads this node's state: configuration, signers, peers and the last good policy.
     BringUp {
         /// The policy signers.
@@ -43,7 +43,7 @@ pub enum Operation {
 
 /// The result of an operation.
 #[derive(Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The result of [`Operation::BringUp`].
     BroughtUp(Result<BroughtUp, OperationError>),
     /// The result of [`Operation::SetPeers`].
@@ -58,28 +58,28 @@ pub enum Outcome {
 
 /// The module's state after [`Operation::BringUp`].
 #[derive(Clone, Debug)]
-pub struct BroughtUp {
+pub(crate) struct BroughtUp {
     /// The module's status after the setup.
-    pub status: Status,
+    pub(crate) status: Status,
     /// The node map version and key epochs that were loaded; `None` if no peers were loaded.
-    pub taken: Option<Taken>,
+    pub(crate) taken: Option<Taken>,
     /// Whether this process got the management ScID only now, so that older sockets do not have it.
-    pub relabelled: bool,
+    pub(crate) relabelled: bool,
     /// Why the module refused the node's configuration or the policy signers.
-    pub configuration_fault: Option<String>,
+    pub(crate) configuration_fault: Option<String>,
     /// Why the module refused the node map or the keys.
-    pub peers_fault: Option<String>,
+    pub(crate) peers_fault: Option<String>,
     /// Why the module refused the last good policy.
-    pub policy_fault: Option<String>,
+    pub(crate) policy_fault: Option<String>,
 }
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OperationError {
+pub(crate) struct OperationError {
     /// The module is no longer reachable, and has to be set up again.
-    pub gone: bool,
+    pub(crate) gone: bool,
     /// The error message for the log and the servers.
-    pub message: String,
+    pub(crate) message: String,
 }
 
 impl From<NetlinkError> for OperationError {
@@ -98,59 +98,43 @@ impl From<NetlinkError> for OperationError {
 }
 
 /// Runs operations on the module, and holds the connection to it.
-pub struct Executor {
+pub(crate) struct Executor {
     access: Arc<dyn KernelAccess>,
     kernel: Option<Box<dyn Kernel>>,
     identity: Identity,
     image_format: Arc<AtomicU32>,
-    can_fetch: Arc<AtomicBool>,
     map: LoadedMap,
     /// Where the skipped entries of the node map are reported.
-    server: Option<ServerLink>,
+    server: ServerLink,
+    /// Reported after each operation, and within a long one. The event loop polls the module every few seconds, so the
+    /// reports stop if either the loop or this thread hangs.
     progress: Progress,
+    /// The addresses of host names, which are kept in step with the module and its policy.
     hosts: Option<Hosts>,
+    /// Whether the module must guard the cloud's metadata service, which holds this node's identity.
     is_cloud_member: bool,
 }
 
 impl Executor {
     /// An executor that is not yet connected to the module.
-    pub fn new(access: Arc<dyn KernelAccess>, identity: Identity) -> Self {
+    pub(crate) fn new(
+        access: Arc<dyn KernelAccess>,
+        identity: Identity,
+        server: ServerLink,
+        progress: Progress,
+        hosts: Option<Hosts>,
+        is_cloud_member: bool,
+    ) -> Self {
         Self {
             access,
             kernel: None,
             identity,
             image_format: Arc::new(FORMAT.into()),
-            can_fetch: Arc::new(true.into()),
             map: LoadedMap::default(),
-            server: None,
-            progress: Progress::default(),
-            hosts: None,
-            is_cloud_member: false,
-        }
-    }
-
-    /// Makes the executor report skipped entries of the node map as the node's error.
-    pub(crate) fn reporting_to(self, server: ServerLink) -> Self {
-        let server = Some(server);
-        Self { server, ..self }
-    }
-
-    /// Makes the executor report progress after each operation, and within a long one. The event loop polls the module
-    /// every few seconds, so the reports stop if either the loop or this thread hangs.
-    pub(crate) fn with_progress(self, progress: Progress) -> Self {
-        Self { progress, ..self }
-    }
-
-    /// Makes the executor keep the addresses of host names in step with the module and its policy.
-    pub(crate) fn with_hosts(self, hosts: Option<Hosts>) -> Self {
-        Self { hosts, ..self }
-    }
-
-    /// Makes the executor have the module guard the cloud's metadata service, which holds this node's identity.
-    pub(crate) fn with_cloud_identity(self, is_cloud_member: bool) -> Self {
-        Self {
+            server,
+            progress,
+            hosts,
             is_cloud_member,
-            ..self
         }
     }
 
@@ -159,13 +143,8 @@ impl Executor {
         self.image_format.clone()
     }
 
-    /// Whether the module that was set up last can request label keys on demand.
-    pub(crate) fn can_fetch(&self) -> Arc<AtomicBool> {
-        self.can_fetch.clone()
-    }
-
     /// The outcome of an operation that panicked. The module is then set up again.
-    pub fn died(&mut self, operation: Operation) -> Outcome {
+    pub(crate) fn died(&mut self, operation: Operation) -> Outcome {
         self.kernel = None;
         let fault = OperationError {
             gone: true,
@@ -181,7 +160,7 @@ impl Executor {
     }
 
     /// Runs an operation. Blocks.
-    pub fn run(&mut self, operation: Operation) -> Outcome {
+    pub(crate) fn run(&mut self, operation: Operation) -> Outcome {
         let outcome = match operation {
             Operation::BringUp {
                 signers,
@@ -219,14 +198,13 @@ impl Executor {
                 Outcome::Polled(self.with(|kernel| kernel.status()))
             }
         };
-        if let Some(server) = &self.server {
-            server.set_error(self.map.problems());
-            // Ask the server for the label keys that only the module has. The module does not request keys that it
-            // already has, so it would never get those of the next epoch.
-            let snids = self.map.forgotten_contacts();
-            if !snids.is_empty() {
-                server.send(from_manager::Body::Contacts(Contacts { snids }));
-            }
+        self.server.set_error(self.map.problems());
+        // Ask the server for the label keys that only the module has. The module does not request keys that it
+        // already has, so it would never get those of the next epoch.
+        let snids = self.map.forgotten_contacts();
+        if !snids.is_empty() {
+            self.server
+                .send(from_manager::Body::Contacts(Contacts { snids }));
         }
         self.progress.report();
         if outcome.is_gone() {
@@ -279,24 +257,22 @@ impl Executor {
             signers_version: known,
             ..
         } = kernel.status()?;
+        // Under a module that is too old, the manager still needs its ScID to report that to a server.
         let relabelled = kernel.claim_management()?;
+        check_release(kernel.as_mut())?;
         let format = kernel.image_format()?.min(FORMAT);
         self.image_format.store(format, Ordering::Relaxed);
-        let fetching = kernel.set_fetching(peers.is_some_and(|it| it.map.on_demand));
-        self.can_fetch.store(fetching.is_ok(), Ordering::Relaxed);
         let node = &self.identity.node;
         let configured = kernel.configure(
             node.snid,
             node.cluster.as_bytes(),
             &self.identity.anchor_der,
         );
-        let unguarded = self
-            .is_cloud_member
-            .then(|| kernel.guard_metadata().err())
-            .flatten();
-        let unguarded = unguarded.map(|it| {
-            format!("zones can reach the cloud's metadata service; upgrade dsm.ko: {it}")
-        });
+        let guarded = if self.is_cloud_member {
+            kernel.guard_metadata()
+        } else {
+            Ok(())
+        };
         // Replay in the original order: the policy must precede later signer changes, which may revoke its signer.
         let then = policy.map_or(signers.version(), VerifiedPolicy::signers_version);
         let changes = signers.after(known);
@@ -345,9 +321,9 @@ impl Executor {
             relabelled,
             configuration_fault: configured
                 .and(signers_set)
+                .and(guarded)
                 .err()
-                .map(|error| error.to_string())
-                .or(unguarded),
+                .map(|error| error.to_string()),
             peers_fault: peers_set
                 .and_then(Result::err)
                 .map(|error| error.to_string()),

@@ -4,26 +4,23 @@ use std::sync::Arc;
 
 use dsi_api::v1::{self, ToManager};
 use dsi_bundle::policy::VerifiedPolicy;
-use dsi_netlink::Notice;
 
-use crate::audit::Collected;
 use crate::kernel::operations::{Operation, Outcome};
+use crate::observe::audit::Collected;
 use crate::peers::StoredPeers;
-use crate::scan::Scanned;
 use crate::store::Stored;
 use crate::store::pending::StateFile;
 use crate::store::rollback::StoredRollback;
+use crate::zones::scan::Scanned;
 
 /// An input of the state machine.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "events are never queued")]
-pub enum Event {
+pub(crate) enum Event {
     /// The manager starts.
     Started(Stored),
     /// A kernel operation has finished.
     Kernel(Outcome),
-    /// The kernel has sent a notice.
-    Notice(Notice),
     /// The kernel's notices with their processes, and its flow records.
     Collected(Collected),
     /// This many events were lost between the kernel and the state machine.
@@ -57,7 +54,7 @@ pub enum Event {
 
 /// An output of the state machine, which the driver executes.
 #[derive(Debug)]
-pub enum Action {
+pub(crate) enum Action {
     /// Run a kernel operation, and report its outcome.
     Operate(Operation),
     /// Subscribe to the kernel's events again, and reopen the sockets for other managers.

@@ -4,13 +4,13 @@ use dsi_api::v1;
 use dsi_netlink::Notice;
 
 use super::{Errors, Machine};
-use crate::audit::{self, Collected, Ends};
+use crate::observe::audit::{self, Collected, Ends};
 use crate::peers::Taken;
-use crate::scan::Scanned;
+use crate::zones::scan::Scanned;
 
 impl Machine {
     /// The node's current state, as it is reported to a server.
-    pub fn report(&self) -> v1::State {
+    pub(crate) fn report(&self) -> v1::State {
         let status = self.status();
         let Errors {
             kernel,
@@ -66,12 +66,12 @@ impl Machine {
         }
     }
 
-    pub(super) fn noticed(&mut self, notice: Notice, ends: Ends) {
+    fn noticed(&mut self, notice: Notice, ends: Ends) {
         let message = |event: &dsi_netlink::Event, path| v1::AuditEvent {
             path,
             source_process: ends.source,
             target_process: ends.target,
-            ..audit::message(event, self.identity.node.snid, &self.boot)
+            ..audit::message(event, self.identity.node.snid)
         };
         match notice {
             Notice::Denial(event) => self.queue.push(message(&event, String::new())),

@@ -3,10 +3,10 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
-use super::host::Host;
-use super::report::Report;
+use dsi_node::preflight::{Host, Report};
+
+use crate::system::distribution::Family;
 
 pub(super) fn check(host: &Host<'_>, report: &mut Report) {
     if host.has("etc/dsi/boot") && !host.has("run/dsi/boot") {
@@ -15,7 +15,7 @@ pub(super) fn check(host: &Host<'_>, report: &mut Report) {
             "/etc/dsi/boot exists, but this boot's initramfs did not load the boot policy",
             format!(
                 "run `{}`, and reboot. A rescue image or the vendor's unified kernel image never loads it",
-                host.family().rebuild_initramfs()
+                Family::of(host.root()).rebuild_initramfs()
             ),
         );
     }
@@ -30,7 +30,7 @@ pub(super) fn check(host: &Host<'_>, report: &mut Report) {
 
 /// The releases that the package's hook has hidden from the boot loader for at least so many seconds, sorted.
 pub(crate) fn held_kernels(boot: &Path, seconds: u64) -> Vec<String> {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let now = dsi_time::now().as_secs();
     let release = |it: fs::DirEntry| {
         let release = it
             .file_name()

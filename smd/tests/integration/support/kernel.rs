@@ -12,12 +12,12 @@ use dsi_bundle::signers::Signers;
 use dsi_engine::image::FORMAT;
 use dsi_engine::{Image, ScId};
 use dsi_netlink::{Counter, Event, Mode, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey};
+use dsi_node::containers::Membership;
+use dsi_node::inspection::Inspect;
 use ipnet::IpNet;
 use parking_lot::{Condvar, Mutex};
-use smd::containers::Membership;
-use smd::inspection::Inspect;
 use smd::kernel::{Events, Kernel, KernelAccess};
-use smd::scan::{Process, Processes, ScanError};
+use smd::zones::scan::{Process, Processes, ScanError};
 use uuid::Uuid;
 
 use super::inspection::FakeInspection;
@@ -120,8 +120,8 @@ pub struct FakeSystem {
 #[derive(Default)]
 struct Shared {
     system: FakeSystem,
-    /// The module reads only images up to version 5.
-    is_old: bool,
+    /// The newest image version that the module reads, if that is not the current one.
+    image_format: Option<u32>,
     processes: BTreeMap<u32, FakeProcess>,
     /// How often the manager has listed the processes.
     listings: u32,
@@ -167,9 +167,14 @@ impl FakeKernel {
         });
     }
 
-    /// Loads a module that reads only images up to version 5, or a current one, in place of the loaded one.
-    pub fn replace(&self, is_old: bool) {
-        self.shared.0.lock().is_old = is_old;
+    /// Makes the loaded module that of the release whose newest image version is `format`.
+    pub fn set_image_format(&self, format: u32) {
+        self.shared.0.lock().image_format = Some(format);
+    }
+
+    /// Loads a module that reads images up to version `format`, in place of the loaded one.
+    pub fn replace(&self, format: u32) {
+        self.set_image_format(format);
         self.load();
     }
 
@@ -325,7 +330,7 @@ impl Processes for FakeKernel {
         Some(self.find(process)?.program.to_owned())
     }
 
-    fn listens(&self, process: &Process, _: &mut smd::scan::Listeners) -> bool {
+    fn listens(&self, process: &Process, _: &mut smd::zones::scan::Listeners) -> bool {
         self.with_system(|it| it.listening.contains(&process.pid))
     }
 
@@ -349,6 +354,14 @@ impl Processes for FakeKernel {
     fn membership(&self, process: &Process) -> Membership {
         self.find(process)
             .map_or(Membership::Host, |it| it.membership)
+    }
+
+    fn aliases(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    fn is_in_container(&self, _: &Process) -> bool {
+        true
     }
 
     fn label(&self, process: &Process) -> Option<ScId> {
@@ -436,18 +449,31 @@ impl Kernel for Handle {
     }
 
     fn image_format(&mut self) -> Result<u32, NetlinkError> {
-        Ok(if self.kernel.shared.0.lock().is_old {
-            5
-        } else {
-            FORMAT
-        })
+        Ok(self.kernel.shared.0.lock().image_format.unwrap_or(FORMAT))
     }
 
     fn peer_scid(&mut self, connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
-        match self.kernel.shared.0.lock().is_old {
-            true => Err(refused("task-get", 22, "unknown attribute")),
-            false => Ok(super::workload::zone_of(connection)),
-        }
+        Ok(super::workload::zone_of(connection))
+    }
+
+    fn guard_metadata(&mut self) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
+    fn set_blocked(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
+    fn set_fetching(&mut self, _: bool) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
+    fn begin_batch(&mut self) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
+    fn end_batch(&mut self) -> Result<(), NetlinkError> {
+        Ok(())
     }
 
     fn claim_management(&mut self) -> Result<bool, NetlinkError> {

@@ -1,0 +1,168 @@
+//! What an engine has recorded about a container.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use dsi_engine::container::{self, Placement, Reference, normalise_image};
+use dsi_engine::image::ContainerEntry;
+use dsi_engine::{Image, ScId};
+
+use super::error::{Cause, Unclassified};
+
+/// The engine that manages a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Runtime {
+    /// Docker.
+    Docker,
+    /// podman, run by root.
+    Podman,
+    /// containerd, with any client but Docker.
+    Containerd,
+}
+
+impl Runtime {
+    /// `docker`, `podman` or `containerd`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+            Self::Containerd => "containerd",
+        }
+    }
+}
+
+impl fmt::Display for Runtime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// The description of a container. The user who started the container chooses its texts, such as its name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Description {
+    /// The engine that manages the container.
+    pub runtime: Runtime,
+    /// The container's full ID in its engine.
+    pub id: String,
+    /// The container's name. In a pod, the name in the pod's specification, which is empty for the sandbox.
+    pub name: String,
+    /// The normalised reference of its image. Empty if it was started from an image's ID or from a directory.
+    pub image: String,
+    /// The image's ID and manifest digests, each as `sha256:HEX`.
+    pub digests: Vec<String>,
+    /// The container's Kubernetes pod.
+    pub pod: Option<Pod>,
+    /// The container's Docker Compose project and service. They come from labels, which an image can set, so they never
+    /// select a zone.
+    pub compose: Option<(String, String)>,
+}
+
+impl Description {
+    /// Whether it is the container that holds a pod's namespaces.
+    pub fn is_sandbox(&self) -> bool {
+        self.pod.is_some() && self.name.is_empty()
+    }
+}
+
+/// A Kubernetes pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pod {
+    /// The pod's Kubernetes namespace.
+    pub namespace: String,
+    /// The pod's name within its namespace.
+    pub name: String,
+    /// The pod's labels when its sandbox was created.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// Normalises the container image reference `given`; empty if it is an image ID. `id` is the image's full ID, if
+/// `given` may be an abbreviation of it.
+pub(super) fn reference(given: &str, id: Option<&str>) -> String {
+    let is_id = id.is_some_and(|id| id.trim_start_matches("sha256:").starts_with(given));
+    let reference = normalise_image(given);
+    match is_id || reference.starts_with("sha256:") {
+        true => String::new(),
+        false => reference,
+    }
+}
+
+/// An identified container.
+#[derive(Clone, Debug)]
+pub struct Found {
+    pub(super) description: Arc<Description>,
+    /// False if the engine no longer knows the digests of the container's image.
+    pub(super) has_digests: bool,
+}
+
+impl Found {
+    pub(super) fn new(mut description: Description, has_digests: bool) -> Self {
+        description.digests.sort_unstable();
+        description.digests.dedup();
+        Self {
+            description: Arc::new(description),
+            has_digests,
+        }
+    }
+
+    /// What the container's engine has recorded.
+    pub fn description(&self) -> &Arc<Description> {
+        &self.description
+    }
+
+    /// The container's zone under a policy and the rule that selects it; `None` if no selector matches.
+    ///
+    /// # Errors
+    /// Selectors of different zones tie, or the answer depends on a digest that is unknown.
+    pub fn place(&self, policy: &Image<'_>) -> Result<Option<(ScId, u32)>, Unclassified> {
+        let own = &*self.description;
+        let digests: Vec<&str> = own.digests.iter().map(String::as_str).collect();
+        let labels = own.pod.iter().flat_map(|pod| &pod.labels);
+        let labels: Vec<(&str, &str)> = labels.map(|(key, it)| (&**key, &**it)).collect();
+        let container = container::Container {
+            name: &own.name,
+            image: &own.image,
+            digests: &digests,
+            pod: own.pod.as_ref().map(|pod| container::Pod {
+                namespace: &pod.namespace,
+                labels: &labels,
+            }),
+        };
+        let needs_digest = |entry| {
+            let selector = policy.selector(&entry);
+            let digests = &[Reference::split(selector.image).digest];
+            !digests[0].is_empty()
+                && selector.matches(&container::Container {
+                    digests,
+                    ..container
+                })
+        };
+        if !self.has_digests && policy.selectors::<ContainerEntry>().any(needs_digest) {
+            return Err(self.error(Cause::UnknownDigest));
+        }
+        match policy.place(&container) {
+            Placement::Unselected => Ok(None),
+            Placement::Zone { zone, rule } => Ok(Some((zone, rule))),
+            Placement::Tie { rules } => Err(self.error(Cause::Tie(rules))),
+        }
+    }
+
+    /// The error for a process of this container that has no zone because it has not called exec.
+    pub fn without_exec(&self, pid: u32) -> Unclassified {
+        self.error(Cause::NoExec(pid))
+    }
+
+    fn error(&self, cause: Cause) -> Unclassified {
+        let own = &*self.description;
+        match &own.pod {
+            Some(pod) => cause.of(&format!("{}/{}/{}", pod.namespace, pod.name, own.name)),
+            None => cause.of(&own.name),
+        }
+    }
+}
+
+impl From<Description> for Found {
+    fn from(description: Description) -> Self {
+        Self::new(description, true)
+    }
+}
