@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_api::v1::manager_client::ManagerClient;
-use dsi_api::v1::pod_addresses_client::PodAddressesClient;
 use dsi_api::v1::{FromManager, Hello, ToManager, from_manager, to_manager};
 use dsi_bundle::policy::MAX_MESSAGE_WITH_ROLLBACK;
 use dsi_storage::files::FileError;
@@ -14,7 +13,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
-use tonic::transport::Channel;
 
 use crate::membership::cluster::zone_reports;
 use crate::network::hosts::Reported;
@@ -104,20 +102,6 @@ async fn pause_as_copy(directory: &Directory) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Refuses a server that is older than the previous release. Servers do not report their release to managers, so this
-/// calls a service that 1.1.0 added. A server that has it rejects the call, because the manager's stream is not open yet.
-async fn check_release(channel: Channel) -> Result<(), String> {
-    let mut client = PodAddressesClient::new(channel);
-    let reply = client.sync_pods(tokio_stream::empty()).await;
-    if reply.is_err_and(|status| status.code() == Code::Unimplemented) {
-        return Err(
-            "the server's release is too old; upgrade the cluster to release 1.1.0 first"
-                .to_owned(),
-        );
-    }
-    Ok(())
-}
-
 async fn run(
     directory: &Directory,
     servers: &[ServerAddress],
@@ -131,7 +115,10 @@ async fn run(
     let leader = servers::connect(servers, &credentials)
         .await
         .map_err(|error| error.to_string())?;
-    check_release(leader.channel.clone()).await?;
+    let leader = leader
+        .supported()
+        .await
+        .map_err(|error| error.to_string())?;
     let mut known = leader.servers;
     if to_driver
         .send(ConnectionEvent::Servers(known.clone()))
@@ -184,52 +171,4 @@ async fn run(
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use dsi_api::v1::pod_addresses_server::{PodAddresses, PodAddressesServer};
-    use dsi_api::v1::{PodReport, PodUpdate};
-    use tonic::service::Routes;
-    use tonic::transport::Server;
-    use tonic::transport::server::TcpIncoming;
-    use tonic::{Request, Response, Status, Streaming};
-
-    use super::*;
-
-    /// Answers as a server of release 1.1.0 does before the manager's stream is open.
-    struct PodService;
-
-    #[tonic::async_trait]
-    impl PodAddresses for PodService {
-        type SyncPodsStream = tokio_stream::Empty<Result<PodUpdate, Status>>;
-
-        async fn sync_pods(
-            &self,
-            _: Request<Streaming<PodReport>>,
-        ) -> Result<Response<Self::SyncPodsStream>, Status> {
-            Err(Status::failed_precondition("no stream"))
-        }
-    }
-
-    async fn check_server_with(routes: Routes) -> Result<(), String> {
-        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let url = format!("http://{}", incoming.local_addr().unwrap());
-        let server = Server::builder().add_routes(routes);
-        tokio::spawn(server.serve_with_incoming(incoming));
-        let endpoint = Channel::from_shared(url).unwrap();
-        check_release(endpoint.connect().await.unwrap()).await
-    }
-
-    #[tokio::test]
-    async fn server_older_than_the_previous_release_is_refused() {
-        let error = check_server_with(Routes::default()).await.unwrap_err();
-        assert!(error.contains("to release 1.1.0 first"), "{error}");
-    }
-
-    #[tokio::test]
-    async fn server_of_the_previous_release_is_accepted() {
-        let routes = Routes::new(PodAddressesServer::new(PodService));
-        assert_eq!(check_server_with(routes).await, Ok(()));
-    }
 }

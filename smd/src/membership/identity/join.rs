@@ -214,7 +214,8 @@ pub(crate) async fn enrol(
         ca_der: token.ca_der.clone(),
         own: None,
     };
-    let mut leader = servers::connect(&token.servers, &anonymous).await?;
+    let leader = servers::connect(&token.servers, &anonymous).await?;
+    let mut leader = leader.supported().await?;
     let (mut addresses, required) = match options.addresses.as_slice() {
         [] => {
             let found = own_addresses(token).await.map_err(JoinError::Address)?;
