@@ -152,8 +152,10 @@ impl Machine {
 
     /// The removal of the pods of the nodes that have left the map, because their SnIDs may be reused.
     fn departures(&mut self, peers: Option<Arc<Peers>>) -> PodChanges {
-        let mut changes = PodChanges::default();
-        changes.settings = Some(KubernetesSettings::default());
+        let mut changes = PodChanges {
+            settings: Some(KubernetesSettings::default()),
+            ..PodChanges::default()
+        };
         if let Some((old, new)) = self.peers.as_ref().zip(peers.as_ref())
             && self.setup.is_on()
         {

@@ -14,8 +14,10 @@ fn pod(number: u8) -> IpAddr {
 }
 
 fn changes(entries: &[(u8, u32)]) -> PodChanges {
-    let mut changes = PodChanges::default();
-    changes.settings = Some(KubernetesSettings::new(&["10.96.0.0/12".parse().unwrap()]));
+    let mut changes = PodChanges {
+        settings: Some(KubernetesSettings::new(&["10.96.0.0/12".parse().unwrap()])),
+        ..PodChanges::default()
+    };
     for (number, snid) in entries {
         changes.addresses.push(PodAddress::new(pod(*number), *snid));
     }
