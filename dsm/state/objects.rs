@@ -11,7 +11,7 @@
 use crate::engine::files::Creator;
 use crate::engine::ScId;
 use crate::sys::files::{Dentry, Inode, Pinned};
-use crate::sys::handover::{kind, Entry, Record, Sink, Table};
+use crate::sys::handover::{Entry, Record, Sink, Table};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::sync::size::Size;
