@@ -77,7 +77,7 @@ allow default start unit cron.service user 900 path /opt/dump becomes db
 deny  default start unit cron.service user 901 path /opt/dump
 allow default start unit cron.service path /bin/sh becomes default
 ";
-    let utf16: Vec<u8> = format!("\u{feff}{expectations}")
+    let utf16: Vec<u8> = expectations
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
         .collect();

@@ -104,9 +104,9 @@ fn change_whose_response_is_lost_is_made_once_and_reported() {
 }
 
 #[test]
-fn outcome_is_reported_as_unknown_while_a_server_may_lack_request_ids() {
+fn outcome_is_known_although_a_server_is_offline() {
     let world = World::start();
-    // The second server joins and never runs, so it never announces that it supports request IDs.
+    // The second server joins and never runs, so it never announces its format.
     let made = world.dsictl(&["server", "add", "b"]).ends(0);
     let token = JoinToken::read(&made.stdout, Joining::Server).unwrap();
     let directory = tempfile::tempdir().unwrap();
@@ -116,9 +116,8 @@ fn outcome_is_reported_as_unknown_while_a_server_may_lack_request_ids() {
     world.runtime.block_on(joining).unwrap();
 
     let apply = ["policy", "apply", &example("two-operators.xml")];
-    let run = losing_the_response(&world, &apply).ends(3);
-    assert!(run.stderr.contains("may or may not be stored"), "{run:?}");
-    assert!(run.stderr.contains("dsictl journal ls"), "{run:?}");
+    let run = losing_the_response(&world, &apply).ends(0);
+    assert!(run.stdout.contains("is signed and stored"), "{run:?}");
     assert_eq!(journalled(&world, "ApplyPolicy"), 1);
 }
 
