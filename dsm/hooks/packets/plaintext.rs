@@ -94,6 +94,12 @@ pub(crate) fn check_transit(
         // manager's connections, which need no encryption. Let it leave unencrypted, without its
         // label.
         Some(ScId::KERNEL) if packet.protocol() == TCP && !enters => return Fate::Remove,
+        // The kernel's ICMP messages may quote a zone's packet, so they stay here. That is not worth
+        // an event: a booting node answers each of its peers' handshakes until the tunnel is up.
+        Some(ScId::KERNEL) if !enters && !transit.is_forwarded() => {
+            let is_tolerated = policy.refuse(Reason::Plaintext).permit;
+            return if is_tolerated { Fate::Keep } else { Fate::Drop };
+        }
         Some(zone) if zone != ScId::KERNEL && !policy.must_encrypt(zone) => return Fate::Keep,
         _ => {}
     }
