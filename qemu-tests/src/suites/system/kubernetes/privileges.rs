@@ -2,7 +2,7 @@
 
 use super::networks::{BLOG, SHOP_FAR, SHOP_NEAR};
 use super::pods::{BLOG_HOST, BLOG_PRIVILEGED, Pod, SHOP_DB_FAR, SHOP_DB_NEAR, logged};
-use super::{RULED, machines, under};
+use super::{RULED, enforce, machines};
 use dsi_harness::check;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::suite::TestResult;
@@ -54,6 +54,12 @@ const GRANTS: (&str, &str) = (
      <allow from='blog' to='default' unix='/run/containerd/containerd.sock'/>",
 );
 
+/// A strict zone could not open the node's disk and namespaces, whatever its permissions.
+const OPEN_FILES: (&str, &str) = (
+    r#"ScID="20"><workload k8s_namespace="blog"/><files write="/run/jobs/blog"/>"#,
+    r#"ScID="20" files="open"><workload k8s_namespace="blog"/>"#,
+);
+
 /// Each attempt fails and is logged, and succeeds under a policy that permits it.
 fn needs_permissions(cluster: &Cluster, pod: Pod, attempts: &[Attempt]) -> TestResult {
     let (node, client) = (cluster.node(pod.node)?, pod.client(cluster)?);
@@ -74,7 +80,8 @@ fn needs_permissions(cluster: &Cluster, pod: Pod, attempts: &[Attempt]) -> TestR
     for (_, permission) in attempts {
         logged(node, mark, &[" sscid=20 ", &format!(" perm={permission} ")])?;
     }
-    under(cluster, GRANTS, || all(true))
+    enforce(cluster, &[GRANTS, OPEN_FILES])?;
+    all(true).and(enforce(cluster, &[]))
 }
 
 /// It reaches its own database, and not shop's, the node's servers or outside.
