@@ -29,7 +29,7 @@ extern bool dsm_nat_loaded, dsm_encrypting, dsm_has_fetched;
 static __always_inline bool is_kind(const struct net_device *dev, const char *kind)
 {
 	const char *own = dev->rtnl_link_ops ? dev->rtnl_link_ops->kind : "";
-	const size_t len = __builtin_strlen(kind);
+	const size_t len = strlen(kind);
 	size_t i;
 
 #pragma GCC unroll 16
