@@ -19,7 +19,7 @@ use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, PATIENCE};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, check_eq, tests};
-use dsp_schema::{CompileInput, Policy};
+use dsp_schema::{CompileInput, Defaults, Policy};
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -121,11 +121,20 @@ fn install_policy<'a>(
     attributes: &str,
     elements: &str,
 ) -> Result<&'a Node, Failure> {
+    install_with(cluster, Defaults::Safe, attributes, elements)
+}
+
+fn install_with<'a>(
+    cluster: &'a Cluster,
+    defaults: Defaults,
+    attributes: &str,
+    elements: &str,
+) -> Result<&'a Node, Failure> {
     let node = cluster.node("munster")?;
     let text = format!(
         r#"<DSP xmlns="urn:dsi:dsp:1" unload="permit" encryption="optional" {attributes}>{elements}</DSP>"#
     );
-    let document = Policy::parse("suite", text.as_bytes())
+    let document = Policy::parse_with("suite", text.as_bytes(), defaults)
         .map_err(|errors| Failure::new(errors.to_string()))?;
     let input = CompileInput {
         cluster_uuid: cluster_uuid(),

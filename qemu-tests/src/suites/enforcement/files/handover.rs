@@ -2,12 +2,13 @@
 
 use std::process::Command;
 
-use super::{DB, WEB, attempt, confine, trust};
+use super::{CONFINED, DB, WEB, ZONES, attempt, install_with, trust};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Fault;
 use dsi_harness::images::{GUEST_FORMER_MODULE, GUEST_NEXT_MODULE, run};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, tests};
+use dsp_schema::Defaults;
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -65,7 +66,8 @@ fn too_old(cluster: &mut Cluster) -> TestResult {
 }
 
 fn files(cluster: &mut Cluster) -> TestResult {
-    let node = confine(cluster)?;
+    // The last release cannot load an image with the safe defaults.
+    let node = install_with(cluster, Defaults::Former, CONFINED, ZONES)?;
     let in_both = |lines: &str| {
         ["/tmp", "/var/tmp"]
             .map(|it| lines.replace("PLACE", it))
