@@ -29,9 +29,18 @@ pub(super) fn grants(policy: &Policy) -> Vec<(HostGrant, &str)> {
         }
         for (rule, access) in rules {
             for (ports, allow) in access.traffic.services() {
-                let (key, ports) = ((zone, id, Text::default()), ports.unwrap_or((0, u16::MAX)));
-                let grant = |network| (HostGrant::new(key, network, ports, allow, rule), pattern);
-                grants.extend(access.to.remotes().map(|it| grant(it.map(stored_network))));
+                grants.extend(access.to.remotes().map(|remote| {
+                    let grant = HostGrant {
+                        zone,
+                        host: id,
+                        pattern: Text::default(),
+                        network: remote.map(stored_network),
+                        ports: ports.unwrap_or((0, u16::MAX)),
+                        allow,
+                        rule,
+                    };
+                    (grant, pattern)
+                }));
             }
         }
     }

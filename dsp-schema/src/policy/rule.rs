@@ -68,8 +68,11 @@ impl Rule {
         let (source, target) = self.body.limits();
         // A SnID has 16 bits.
         let of = |end| {
-            move |&(first, last): &(u32, u32)| {
-                NodeLimit::new(self.id, end, first as u16, last as u16)
+            move |&(first, last): &(u32, u32)| NodeLimit {
+                rule: self.id,
+                end,
+                first: first as u16,
+                last: last as u16,
             }
         };
         let source = source.iter().map(of(NodeLimit::SOURCE));

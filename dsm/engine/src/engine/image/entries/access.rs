@@ -2,7 +2,6 @@
 //! Permissions of a process: on sockets, on other processes, and on the system.
 
 use super::super::super::bytes::{array_at, u16_at, u32_at};
-use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::permission::{
     ProcessPermission, SocketPermission, SystemPermission, CHROOT, CLOSED, ENCRYPT, PERMISSIVE,
@@ -85,11 +84,6 @@ impl<const PROCESS: bool> Entry for AccessEntry<PROCESS> {
         self.rule
     }
 
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, self.rule & !CONDITIONAL)
-    }
-
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         zone_fault(0, self.subject)
             .or_else(|| zone_fault(4, self.target))
@@ -151,11 +145,6 @@ impl Entry for SystemEntry {
 
     fn rule(&self) -> u32 {
         self.rule
-    }
-
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, self.rule & !CONDITIONAL)
     }
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {

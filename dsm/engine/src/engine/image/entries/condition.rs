@@ -74,11 +74,6 @@ impl Entry for ConditionEntry {
         self.rule
     }
 
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, 0)
-    }
-
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         if self.until == 0 {
             return Some((0, "an expiry after 1970", 0));

@@ -78,11 +78,6 @@ impl Entry for ContainerEntry {
         self.rule
     }
 
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, 0)
-    }
-
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         let [name, image, namespace, labels] = self.texts().map(|(_, text)| text.len);
         if self.zone == ScId::DEFAULT {

@@ -2,6 +2,7 @@
 //! What all entries share: the [`Entry`] trait, references to strings, and checks of common fields.
 
 use super::super::super::bytes::u32_at;
+use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::ScId;
 use super::super::layout::Kind;
 
@@ -17,8 +18,17 @@ pub trait Entry: Copy {
     fn key(&self) -> (u64, u64);
     /// Rule that it comes from, with the bit `CONDITIONAL` if that has conditions.
     fn rule(&self) -> u32;
-    /// Place in the order of a bucket; strictly rising, but where instances have one key, whose names say which comes first.
-    fn order(&self) -> (u64, u64, u32);
+    /// The entry's place in its bucket. Places rise strictly, with two exceptions. A rule with a list of ports has
+    /// several entries of one key, in any order. Instances of one key are ordered by their names.
+    fn order(&self) -> (u64, u64, u32) {
+        let (a, b) = self.key();
+        // Only permissions can have one key in several rules.
+        if const { Self::KIND.takes_conditions() } {
+            (a, b, self.rule() & !CONDITIONAL)
+        } else {
+            (a, b, 0)
+        }
+    }
     /// What is wrong with its values: offset in the entry, what was expected, what was found.
     fn fault(&self) -> Option<(usize, &'static str, u64)>;
 }

@@ -23,7 +23,6 @@ fn address_at(bytes: &[u8], at: usize) -> Address {
 
 /// What a zone may do with the addresses of one pattern, at one range of ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HostGrant {
     /// The client's zone.
     pub zone: ScId,
@@ -48,25 +47,6 @@ impl HostGrant {
     pub const MAX_COUNT: usize = 4096;
     /// The prefix length in a record without a network.
     pub const ANYWHERE: u8 = 0xFF;
-
-    /// A record with these fields.
-    pub const fn new(
-        (zone, host, pattern): (ScId, HostId, Text),
-        network: Option<Network>,
-        ports: (u16, u16),
-        allow: u16,
-        rule: u32,
-    ) -> Self {
-        Self {
-            zone,
-            host,
-            pattern,
-            network,
-            ports,
-            allow,
-            rule,
-        }
-    }
 
     /// The zone and the pattern of the `n`th record of the section.
     #[inline(always)]
@@ -110,7 +90,6 @@ impl HostGrant {
 
 /// A zone or a network in the policy's `resolvers`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Resolver {
     /// The zone, or outside for a network.
     pub zone: ScId,

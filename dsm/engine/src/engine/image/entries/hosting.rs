@@ -53,11 +53,6 @@ impl Entry for HostingEntry {
         self.rule
     }
 
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, 0)
-    }
-
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         zone_fault(0, self.scid).or_else(|| {
             (self.reserved != 0).then_some((6, "zero in reserved bytes", self.reserved as u64))

@@ -3,7 +3,6 @@
 //! cluster.
 
 use super::super::super::bytes::{array_at, u16_at, u32_at, u8_at};
-use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::outside::{Address, MAX_PREFIX};
 use super::super::super::permission::{NetworkPermission, Tuple, ASSOCIATE, REQUEST};
@@ -75,11 +74,6 @@ impl Entry for NetworkEntry {
 
     fn rule(&self) -> u32 {
         self.rule
-    }
-
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, self.rule & !CONDITIONAL)
     }
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
@@ -169,12 +163,6 @@ impl Entry for PortEntry {
 
     fn rule(&self) -> u32 {
         self.rule
-    }
-
-    /// A rule with a list of ports has several entries of one key, in any order.
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, self.rule & !CONDITIONAL)
     }
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
@@ -292,12 +280,6 @@ impl Entry for OutsideEntry {
 
     fn rule(&self) -> u32 {
         self.rule
-    }
-
-    /// A rule with a list of ports has several entries of one key, in any order.
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, self.rule & !CONDITIONAL)
     }
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {

@@ -5,7 +5,6 @@ use super::super::super::bytes::{array_at, u16_at, u32_at};
 
 /// One range of the nodes that one end of a rule must be on. An end without such a record may be on any node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct NodeLimit {
     /// Rule id, without the conditional bit.
     pub rule: u32,
@@ -25,19 +24,14 @@ impl NodeLimit {
     /// The server of a permission.
     pub const TARGET: u32 = 1;
 
-    /// A record with these fields.
-    pub const fn new(rule: u32, end: u32, first: u16, last: u16) -> Self {
-        Self {
-            rule,
-            end,
-            first,
-            last,
-        }
-    }
-
     /// The `n`th record of the section.
     pub(crate) fn read(section: &[u8], n: usize) -> Self {
         let e: [u8; Self::LEN] = array_at(section, n.wrapping_mul(Self::LEN));
-        Self::new(u32_at(&e, 0), u32_at(&e, 4), u16_at(&e, 8), u16_at(&e, 10))
+        Self {
+            rule: u32_at(&e, 0),
+            end: u32_at(&e, 4),
+            first: u16_at(&e, 8),
+            last: u16_at(&e, 10),
+        }
     }
 }

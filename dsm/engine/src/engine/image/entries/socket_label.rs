@@ -66,11 +66,6 @@ impl Entry for SocketLabelEntry {
         self.rule
     }
 
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, 0)
-    }
-
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         if self.protocol != 6 && self.protocol != 17 {
             return Some((0, "protocol 6 (TCP) or 17 (UDP)", self.protocol as u64));

@@ -54,11 +54,6 @@ impl Entry for TransitionEntry {
         self.rule
     }
 
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, 0)
-    }
-
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
         zone_fault(0, self.parent)
             .or_else(|| zone_fault(4, self.binary))
@@ -128,12 +123,6 @@ impl Entry for InstanceEntry {
 
     fn rule(&self) -> u32 {
         self.rule
-    }
-
-    /// Different ones may have one key: [`InstanceEntry::told_apart_by`] goes on from here.
-    fn order(&self) -> (u64, u64, u32) {
-        let (a, b) = self.key();
-        (a, b, 0)
     }
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {

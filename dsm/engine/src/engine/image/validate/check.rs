@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Helpers that all checks use.
 
+use super::super::super::bytes::{u32_at, u64_at};
 use super::super::entries::Entry;
 use super::super::error::ImageError;
+use super::super::header;
 use super::super::table::{entry_at, Table};
 
 /// Fails with this error unless `ok`.
@@ -21,6 +23,27 @@ pub(super) fn check(
             found,
         })
     }
+}
+
+/// Fails unless `ok`, with an error about the image's format version.
+pub(super) fn check_format(
+    ok: bool,
+    bytes: &[u8],
+    expected: &'static str,
+) -> Result<(), ImageError> {
+    check(ok, header::MAGIC, expected, u64_at(bytes, header::MAGIC))
+}
+
+/// Reads the 32-bit field at an offset, and fails unless it is valid.
+pub(super) fn field(
+    bytes: &[u8],
+    at: usize,
+    expected: &'static str,
+    is_valid: impl FnOnce(u32) -> bool,
+) -> Result<u32, ImageError> {
+    let value = u32_at(bytes, at);
+    check(is_valid(value), at, expected, value.into())?;
+    Ok(value)
 }
 
 /// Checks that a range of bytes is zero.

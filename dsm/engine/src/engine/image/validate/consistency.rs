@@ -1,25 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Checks across sections: the header must match the rules, and the entries that others refer to must exist.
 
-use super::super::super::bytes::u64_at;
 use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
-use super::super::super::outside::Prefixes;
 use super::super::super::permission::{
     NetworkPermission, ASSOCIATE, CHROOT, CLOSED, ENCRYPT, PERMISSIVE, REQUEST, SCTP_SOCKETS,
 };
 use super::super::super::policy::Policy;
 use super::super::super::protocols;
 use super::super::entries::{
-    ConditionEntry, ContainerEntry, Entry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry,
-    ProcessEntry, ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, UnixEntry,
+    ContainerEntry, Entry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry, ProcessEntry,
+    ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, UnixEntry,
 };
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
 use super::super::layout::Kind;
 use super::super::meta::PolicyMeta;
 use super::super::table::Table;
-use super::check::{check, each};
+use super::check::{check, check_format, each};
 
 /// What the rules of an image use.
 pub(super) struct Summary {
@@ -27,24 +25,8 @@ pub(super) struct Summary {
     flags: u32,
     /// The prefix lengths of the socket labels, a bit each.
     port_prefixes: u32,
-    /// The prefix lengths of the addresses outside.
-    pub(super) outside_prefixes: Prefixes,
-    /// Whether an entry has the bit [`REQUEST`].
-    pub(super) requests: bool,
-    /// Whether an entry for ports between zones has `send` or `receive`.
-    pub(super) client_ports: bool,
-    /// Whether an entry denies traffic between two zones.
-    pub(super) zone_denies: bool,
-    /// Whether an entry between two zones has node limits.
-    pub(super) limited_networks: bool,
-    /// Whether an entry is about a protocol.
-    pub(super) protocols: bool,
-    /// Whether an entry has the bit [`ASSOCIATE`] or [`SCTP_SOCKETS`].
-    pub(super) sctp: bool,
-    /// Whether an entry denies [`ASSOCIATE`] between two zones.
-    pub(super) sctp_zone_denies: bool,
-    /// Whether an entry has the bit [`PERMISSIVE`].
-    pub(super) permissive_zones: bool,
+    /// The image's description, with the fields that follow from the rules.
+    pub(super) meta: PolicyMeta,
     /// Whether an entry has the bit [`CHROOT`].
     chroots: bool,
     /// Whether a rule for addresses outside has several port ranges.
@@ -57,15 +39,7 @@ impl Summary {
         let mut summary = Self {
             flags: 0,
             port_prefixes: 0,
-            outside_prefixes: Prefixes::NONE,
-            requests: false,
-            client_ports: false,
-            zone_denies: false,
-            limited_networks: false,
-            protocols: false,
-            sctp: false,
-            sctp_zone_denies: false,
-            permissive_zones: false,
+            meta: *meta,
             chroots: false,
             port_lists: false,
         };
@@ -75,7 +49,7 @@ impl Summary {
         summary.add_outsides(bytes, meta)?;
         summary.add_systems(bytes, meta)?;
         let mut grants = Policy::from_validated(bytes, meta).host_grants();
-        summary.requests |= grants.any(|it| it.allow & REQUEST != 0);
+        summary.meta.requests |= grants.any(|it| it.allow & REQUEST != 0);
         Ok(summary)
     }
 
@@ -97,26 +71,27 @@ impl Summary {
         let is_limited = |rule| rule & CONDITIONAL != 0 && policy.has_node_limits(rule);
         each(bytes, &meta.networks, |at, e: NetworkEntry| {
             let is_inside = ![e.source, e.target].contains(&ScId::OUTSIDE);
-            self.limited_networks |= is_inside && is_limited(e.rule);
+            self.meta.limited_networks |= is_inside && is_limited(e.rule);
             self.flags |= network_flags([e.source_node, e.target_node], e.deny);
-            self.zone_denies |= e.deny != 0 && is_inside;
-            self.requests |= has_bit(meta, (REQUEST, 6), at.wrapping_add(12), [e.allow, e.deny])?;
+            self.meta.zone_denies |= e.deny != 0 && is_inside;
+            self.meta.requests |=
+                has_bit(meta, (REQUEST, 6), at.wrapping_add(12), [e.allow, e.deny])?;
             Ok(())
         })?;
         each(bytes, &meta.ports, |at, e: PortEntry| {
             self.flags |= network_flags([e.source_node, e.target_node], e.deny);
-            self.zone_denies |= e.deny & !ASSOCIATE != 0;
-            self.sctp_zone_denies |= e.deny & ASSOCIATE != 0;
-            self.sctp |= has_bit(
+            self.meta.zone_denies |= e.deny & !ASSOCIATE != 0;
+            self.meta.sctp_zone_denies |= e.deny & ASSOCIATE != 0;
+            self.meta.sctp |= has_bit(
                 meta,
                 (ASSOCIATE, 11),
                 at.wrapping_add(12),
                 [e.allow, e.deny],
             )?;
-            self.limited_networks |= is_limited(e.rule);
-            self.requests |= (e.allow | e.deny) & REQUEST != 0;
+            self.meta.limited_networks |= is_limited(e.rule);
+            self.meta.requests |= (e.allow | e.deny) & REQUEST != 0;
             let datagrams = NetworkPermission::Send.bit() | NetworkPermission::Receive.bit();
-            self.client_ports |= (e.allow | e.deny) & datagrams != 0;
+            self.meta.client_ports |= (e.allow | e.deny) & datagrams != 0;
             Ok(())
         })
     }
@@ -124,61 +99,50 @@ impl Summary {
     fn add_outsides(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
         let mut before = None;
         each(bytes, &meta.outsides, |at, e: OutsideEntry| {
+            let at = at.wrapping_add(10);
+            let masks = [e.allow, e.deny];
             self.port_lists |= before.replace(e.order()) == Some(e.order());
-            self.outside_prefixes.add(e.prefix);
+            self.meta.outside_prefixes.add(e.prefix);
             self.flags |= network_flags([SnId::NONE; 2], e.deny);
-            self.requests |= has_bit(meta, (REQUEST, 6), at.wrapping_add(10), [e.allow, e.deny])?;
-            self.sctp |= has_bit(
-                meta,
-                (ASSOCIATE, 11),
-                at.wrapping_add(10),
-                [e.allow, e.deny],
-            )?;
+            self.meta.requests |= has_bit(meta, (REQUEST, 6), at, masks)?;
+            self.meta.sctp |= has_bit(meta, (ASSOCIATE, 11), at, masks)?;
             let bits = (protocols::MASK, 10);
-            self.protocols |= has_bit(meta, bits, at.wrapping_add(10), [e.allow, e.deny])?;
+            self.meta.protocols |= has_bit(meta, bits, at, masks)?;
             Ok(())
         })
     }
 
     fn add_systems(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
         each(bytes, &meta.systems, |at, e: SystemEntry| {
-            self.chroots |= has_bit(meta, (CHROOT, 6), at.wrapping_add(6), [e.allow, e.deny])?;
-            if has_bit(
-                meta,
-                (SCTP_SOCKETS, 11),
-                at.wrapping_add(6),
-                [e.allow, e.deny],
-            )? {
+            let at = at.wrapping_add(6);
+            let masks = [e.allow, e.deny];
+            self.chroots |= has_bit(meta, (CHROOT, 6), at, masks)?;
+            if has_bit(meta, (SCTP_SOCKETS, 11), at, masks)? {
                 check(
                     e.deny & SCTP_SOCKETS == 0 && e.node.is_none(),
-                    at.wrapping_add(6),
+                    at,
                     "the bit for SCTP sockets only as a grant for any node",
                     (e.allow | e.deny) as u64,
                 )?;
-                self.sctp = true;
+                self.meta.sctp = true;
             }
             if (e.allow | e.deny) & ENCRYPT != 0 {
                 check(
                     meta.format >= 7 && e.deny & ENCRYPT == 0 && e.node.is_none(),
-                    at.wrapping_add(6),
+                    at,
                     "the encrypt bit only in version 7, as a grant for any node",
                     (e.allow | e.deny) as u64,
                 )?;
                 self.flags |= flags::ENCRYPT_ZONES;
             }
-            if has_bit(
-                meta,
-                (PERMISSIVE, 10),
-                at.wrapping_add(6),
-                [e.allow, e.deny],
-            )? {
+            if has_bit(meta, (PERMISSIVE, 10), at, masks)? {
                 check(
                     e.deny & PERMISSIVE == 0 && e.node.is_none() && e.subject != ScId::DEFAULT,
-                    at.wrapping_add(6),
+                    at,
                     "the permissive bit only as a grant for any node, and not for default",
                     (e.allow | e.deny) as u64,
                 )?;
-                self.permissive_zones = true;
+                self.meta.permissive_zones = true;
             }
             Ok(())
         })
@@ -222,41 +186,33 @@ fn network_flags([source, target]: [SnId; 2], deny: u16) -> u32 {
 }
 
 /// Checks that an image of version 6 uses something that older versions lack.
-pub(super) fn check_needs_version_6(
-    bytes: &[u8],
-    meta: &PolicyMeta,
-    summary: &Summary,
-) -> Result<(), ImageError> {
-    check(
+pub(super) fn check_needs_version_6(bytes: &[u8], summary: &Summary) -> Result<(), ImageError> {
+    let meta = &summary.meta;
+    check_format(
         meta.format != 6
-            || summary.requests
+            || meta.requests
             || summary.chroots
             || summary.port_lists
             || meta.flags & flags::KERNEL_AS_DEFAULT != 0
             || meta.ports.count | meta.workloads.count | meta.unix.count != 0,
-        header::MAGIC,
+        bytes,
         "version 3 to 5 for a policy without version 6 features",
-        u64_at(bytes, header::MAGIC),
     )
 }
 
 /// Checks that an image of version 10 uses something that older versions lack.
-pub(super) fn check_needs_version_10(
-    bytes: &[u8],
-    meta: &PolicyMeta,
-    summary: &Summary,
-) -> Result<(), ImageError> {
-    check(
+pub(super) fn check_needs_version_10(bytes: &[u8], summary: &Summary) -> Result<(), ImageError> {
+    let meta = &summary.meta;
+    check_format(
         meta.format != 10
             || meta.has_files()
             || meta.has_node_limits()
             || meta.has_host_names()
             || meta.has_resolvers()
-            || summary.protocols
-            || summary.permissive_zones,
-        header::MAGIC,
+            || meta.protocols
+            || meta.permissive_zones,
+        bytes,
         "version 3 to 9 for a policy without version 10 features",
-        u64_at(bytes, header::MAGIC),
     )
 }
 
@@ -287,16 +243,10 @@ pub(super) fn check_port_prefixes(meta: &PolicyMeta, summary: &Summary) -> Resul
 
 /// Checks that each ScID with a hosting also has the entry for node 0, which excludes all other nodes.
 pub(super) fn check_hostings(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+    let policy = Policy::from_validated(bytes, meta);
     each(bytes, &meta.hostings, |at, e: HostingEntry| {
-        let mut is_marked = false;
-        let words = HostingEntry::words(SnId::NONE, e.scid);
-        meta.hostings
-            .scan(bytes, meta.seed, words, |mark: &HostingEntry| {
-                is_marked = mark.scid == e.scid && mark.node == SnId::NONE;
-                is_marked
-            });
         check(
-            is_marked,
+            policy.has_hosting(SnId::NONE, e.scid),
             at,
             "a node 0 entry for each hosted ScID",
             e.scid.0 as u64,
@@ -366,22 +316,10 @@ fn conditioned<E: Entry>(bytes: &[u8], meta: &PolicyMeta, table: &Table) -> Resu
         let rule = e.rule();
         let is_limited = takes_limits && meta.has_node_limits() && policy.has_node_limits(rule);
         check(
-            (rule & CONDITIONAL != 0)
-                == (is_limited || has_condition(bytes, meta, rule & !CONDITIONAL)),
+            (rule & CONDITIONAL != 0) == (is_limited || policy.condition(rule).is_some()),
             at.wrapping_add(E::LEN).wrapping_sub(4),
             "a conditional bit that matches the rule",
             rule as u64,
         )
     })
-}
-
-fn has_condition(bytes: &[u8], meta: &PolicyMeta, rule: u32) -> bool {
-    let mut found = false;
-    let words = ConditionEntry::words(rule);
-    meta.conditions
-        .scan(bytes, meta.seed, words, |e: &ConditionEntry| {
-            found = e.rule == rule;
-            found
-        });
-    found
 }

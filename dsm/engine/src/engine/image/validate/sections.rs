@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Checks of each section by itself: its descriptor, bucket index, entries and padding.
 
-use super::super::super::bytes::{array_at, u32_at, u64_at};
+use super::super::super::bytes::u32_at;
 use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::ScId;
 use super::super::super::instance::Name;
@@ -16,27 +16,21 @@ use super::super::layout::{
     body, Kind, DESCRIPTOR_LEN, FILES, HEADER_LEN, HOST_GRANTS, MAX_BUCKET_BITS, MAX_BUCKET_LEN,
     NAMES, NODE_LIMITS, RESOLVERS, TEXTS,
 };
-use super::super::meta::{PolicyMeta, REFUSE_ALL};
+use super::super::meta::PolicyMeta;
 use super::super::table::{entry_at, Table};
-use super::check::{check, each, zeros};
-use super::preamble::Header;
+use super::check::{check, check_format, each, field, zeros};
 
 /// Checks the sections in their order, and returns the header's values with the location of each table.
 ///
 /// The fields that are derived from the rules are left empty.
-pub(super) fn read(bytes: &[u8], header: &Header) -> Result<PolicyMeta, ImageError> {
+pub(super) fn read(bytes: &[u8], header: &PolicyMeta) -> Result<PolicyMeta, ImageError> {
+    let sections = u32_at(bytes, header::SECTIONS);
     let mut reader = Reader {
         bytes,
-        header: *header,
-        next: body(header.sections),
+        header,
+        next: body(sections as usize),
     };
     let mut meta = PolicyMeta {
-        total_len: header.total_len,
-        flags: header.flags,
-        seed: header.seed,
-        rules: header.rules,
-        port_prefixes: u32_at(bytes, header::PORT_PREFIXES),
-        unselected: u32_at(bytes, header::UNSELECTED),
         labels: reader.section::<SocketLabelEntry>(0)?,
         sockets: reader.section::<SocketEntry>(1)?,
         networks: reader.section::<NetworkEntry>(2)?,
@@ -45,82 +39,63 @@ pub(super) fn read(bytes: &[u8], header: &Header) -> Result<PolicyMeta, ImageErr
         processes: reader.section::<ProcessEntry>(5)?,
         systems: reader.section::<SystemEntry>(6)?,
         outsides: reader.section::<OutsideEntry>(7)?,
-        format: header.format,
-        version: header.version,
-        cluster: array_at(bytes, header::CLUSTER),
-        source: array_at(bytes, header::SOURCE),
-        ..REFUSE_ALL
+        ..*header
     };
-    if header.has_conditions() {
+    if header.format >= 4 {
         meta.conditions = reader.section::<ConditionEntry>(8)?;
     }
-    check_needs_version_4(bytes, &meta)?;
-    if header.has_instances() {
+    check_format(
+        meta.format != 4 || meta.conditions.count > 0,
+        bytes,
+        "version 3 for a policy without conditions",
+    )?;
+    if header.format >= 5 {
         meta.instances = reader.section::<InstanceEntry>(9)?;
         meta.names = reader.names(10, &meta.instances)?;
     }
-    check_needs_version_5(bytes, &meta)?;
-    if header.is_extended() {
+    check_format(
+        meta.format != 5 || meta.instances.count > 0,
+        bytes,
+        "version 3 or 4 for a policy without conditional transitions",
+    )?;
+    if header.format >= 6 {
         meta.ports = reader.section::<PortEntry>(11)?;
         meta.workloads = reader.section::<WorkloadEntry>(12)?;
         meta.unix = reader.section::<UnixEntry>(13)?;
         meta.texts = reader.texts(14, &meta.workloads, &meta.unix)?;
     }
-    if header.has_programs() {
+    if header.format >= 8 {
         meta.programs = reader.section::<ProgramEntry>(15)?;
-        check(
-            meta.programs.count > 0 || header.has_containers(),
-            header::MAGIC,
+        check_format(
+            meta.programs.count > 0 || header.format >= 9,
+            bytes,
             "version 3 to 7 for a policy that restricts no zone's programs",
-            u64_at(bytes, header::MAGIC),
         )?;
     }
-    if header.has_containers() {
+    if header.format >= 9 {
         meta.containers = reader.section::<ContainerEntry>(16)?;
         check_container_count(bytes, &meta)?;
         check_container_texts(bytes, &meta)?;
     }
     check_unselected_zone(&meta)?;
-    if header.has_files() {
-        let (offset, len) = reader.plain(17, FILES)?;
-        meta.files = Text { offset, len };
+    if header.format >= 10 {
+        meta.files = reader.plain(17, FILES)?;
     }
-    if header.sections >= NODE_LIMITS as usize {
-        let (offset, len) = reader.plain(18, NODE_LIMITS)?;
+    if sections >= NODE_LIMITS {
+        meta.node_limits = reader.plain(18, NODE_LIMITS)?;
         let expected = "18 sections for a policy without node limits";
-        let is_needed = len != 0 || header.sections > NODE_LIMITS as usize;
+        let is_needed = meta.has_node_limits() || sections > NODE_LIMITS;
         check(is_needed, header::SECTIONS, expected, NODE_LIMITS.into())?;
-        meta.node_limits = Text { offset, len };
     }
-    if header.sections == RESOLVERS as usize {
-        let (offset, len) = reader.plain(19, HOST_GRANTS)?;
-        meta.host_grants = Text { offset, len };
-        let (offset, len) = reader.plain(20, RESOLVERS)?;
-        meta.resolvers = Text { offset, len };
+    if sections == RESOLVERS {
+        meta.host_grants = reader.plain(19, HOST_GRANTS)?;
+        meta.resolvers = reader.plain(20, RESOLVERS)?;
         let expected = "18 or 19 sections for a policy without names or resolvers";
         let is_needed = meta.has_host_names() || meta.has_resolvers();
         check(is_needed, header::SECTIONS, expected, RESOLVERS.into())?;
     }
     reader.finish()?;
     Ok(meta)
-}
-
-fn check_needs_version_4(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
-    check(
-        meta.format != 4 || meta.conditions.count > 0,
-        header::MAGIC,
-        "version 3 for a policy without conditions",
-        u64_at(bytes, header::MAGIC),
-    )
-}
-
-fn check_needs_version_5(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
-    check(
-        meta.format != 5 || meta.instances.count > 0,
-        header::MAGIC,
-        "version 3 or 4 for a policy without conditional transitions",
-        u64_at(bytes, header::MAGIC),
-    )
 }
 
 fn check_unselected_zone(meta: &PolicyMeta) -> Result<(), ImageError> {
@@ -139,11 +114,10 @@ fn check_unselected_zone(meta: &PolicyMeta) -> Result<(), ImageError> {
 
 fn check_container_count(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
     let (at, count) = descriptor_field(bytes, 16, 2);
-    check(
+    check_format(
         meta.has_containers() || meta.format > 9,
-        header::MAGIC,
+        bytes,
         "version 3 to 8 for a policy without container selectors",
-        u64_at(bytes, header::MAGIC),
     )?;
     check(
         count <= ContainerEntry::MAX_COUNT,
@@ -161,8 +135,8 @@ pub(super) fn texts_len(bytes: &[u8]) -> u32 {
 fn check_container_texts(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
     let len = texts_len(bytes);
     each(bytes, &meta.containers, |at, e: ContainerEntry| {
-        for (field, text) in e.texts() {
-            let at = at.wrapping_add(field);
+        for (within, text) in e.texts() {
+            let at = at.wrapping_add(within);
             let end = (text.offset as u64).wrapping_add(text.len as u64);
             check(end <= len as u64, at, "a string within its section", end)?;
             let is_canonical = text.len != 0 || text.offset == 0;
@@ -186,7 +160,7 @@ fn descriptor_field(bytes: &[u8], n: usize, which: usize) -> (usize, u32) {
 /// Walks over the sections; `next` is where the next one has to start.
 struct Reader<'a> {
     bytes: &'a [u8],
-    header: Header,
+    header: &'a PolicyMeta,
     next: usize,
 }
 
@@ -200,23 +174,28 @@ impl Reader<'_> {
         Ok(table)
     }
 
+    /// Checks the kind of the `n`th section, and that it follows the previous one. Returns its offset.
+    fn start(&self, n: usize, kind: u32, expected: &'static str) -> Result<u32, ImageError> {
+        let (at, _) = descriptor_field(self.bytes, n, 0);
+        field(self.bytes, at, expected, |found| found == kind)?;
+        let (at, _) = descriptor_field(self.bytes, n, 1);
+        let is_next = |offset: u32| offset as usize == self.next;
+        field(self.bytes, at, "contiguous sections", is_next)
+    }
+
+    /// The end of the padding of the `n`th section, whose contents end at `end`. It must lie within the image.
+    fn padded(&self, n: usize, end: u64) -> Result<usize, ImageError> {
+        let (at, count) = descriptor_field(self.bytes, n, 2);
+        let next = end.wrapping_add(7) & !7;
+        let is_within = next <= self.bytes.len() as u64;
+        check(is_within, at, "a section within the image", count.into())?;
+        Ok(next as usize)
+    }
+
     /// Checks the descriptor of the `n`th section. Returns its table, the end of its entries and the end of its padding.
     fn descriptor<E: Entry>(&self, n: usize) -> Result<(Table, usize, usize), ImageError> {
         let bytes = self.bytes;
-        let (at, kind) = descriptor_field(bytes, n, 0);
-        check(
-            kind == E::KIND as u32,
-            at,
-            "the section kinds in order, from 1",
-            kind as u64,
-        )?;
-        let (at, offset) = descriptor_field(bytes, n, 1);
-        check(
-            offset as usize == self.next,
-            at,
-            "contiguous sections",
-            offset as u64,
-        )?;
+        let offset = self.start(n, E::KIND as u32, "the section kinds in order, from 1")?;
         let (at, bits) = descriptor_field(bytes, n, 3);
         check(
             bits <= MAX_BUCKET_BITS,
@@ -224,20 +203,14 @@ impl Reader<'_> {
             "at most 22 bucket bits",
             bits as u64,
         )?;
-        let (at, count) = descriptor_field(bytes, n, 2);
+        let (_, count) = descriptor_field(bytes, n, 2);
 
         // 64-bit sums of 32-bit numbers times small constants: they cannot overflow.
         let buckets = 1_u64.wrapping_shl(bits);
         let index_len = buckets.wrapping_add(1).wrapping_mul(4);
         let entries = (offset as u64).wrapping_add(index_len);
         let end = entries.wrapping_add((count as u64).wrapping_mul(E::LEN as u64));
-        let next = end.wrapping_add(7) & !7;
-        check(
-            next <= bytes.len() as u64,
-            at,
-            "a section within the image",
-            count as u64,
-        )?;
+        let next = self.padded(n, end)?;
         // Both lie within the image, whose length is at most MAX_LEN.
         let table = Table {
             index: offset,
@@ -245,30 +218,20 @@ impl Reader<'_> {
             count,
             mask: (buckets as u32).wrapping_sub(1),
         };
-        Ok((table, end as usize, next as usize))
+        Ok((table, end as usize, next))
     }
 
     /// Checks the bucket index of the `n`th section, and each bucket.
     fn buckets<E: Entry>(&self, n: usize, table: &Table) -> Result<(), ImageError> {
         let (bytes, offset, count) = (self.bytes, table.index, table.count);
-        let first = u32_at(bytes, offset as usize);
-        check(
-            first == 0,
-            offset as usize,
-            "a bucket index that starts at 0",
-            first as u64,
-        )?;
+        let expected = "a bucket index that starts at 0";
+        field(bytes, offset as usize, expected, |first| first == 0)?;
         let mut start = 0_u32;
         for bucket in 0..table.mask.wrapping_add(1) {
             let at =
                 (offset as usize).wrapping_add((bucket as usize).wrapping_add(1).wrapping_mul(4));
-            let end = u32_at(bytes, at);
-            check(
-                end >= start && end <= count,
-                at,
-                "an ascending bucket index within the entry count",
-                end as u64,
-            )?;
+            let expected = "an ascending bucket index within the entry count";
+            let end = field(bytes, at, expected, |end| (start..=count).contains(&end))?;
             let len = end.wrapping_sub(start);
             check(
                 len <= MAX_BUCKET_LEN,
@@ -307,7 +270,7 @@ impl Reader<'_> {
                     found,
                 });
             }
-            let rule = if self.header.has_conditions() && E::KIND.takes_conditions() {
+            let rule = if self.header.format >= 4 && E::KIND.takes_conditions() {
                 entry.rule() & !CONDITIONAL
             } else {
                 entry.rule()
@@ -329,7 +292,7 @@ impl Reader<'_> {
             // A rule with a list of ports has an entry for each range.
             let may_repeat = match E::KIND {
                 Kind::Instance | Kind::PortPermission => true,
-                Kind::OutsidePermission => self.header.is_extended(),
+                Kind::OutsidePermission => self.header.format >= 6,
                 _ => false,
             };
             check(
@@ -343,39 +306,24 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Checks descriptor and padding of the `n`th section, which holds plain bytes. Where it starts, and how many they are.
-    fn plain(&mut self, n: usize, expected: u32) -> Result<(u32, u32), ImageError> {
+    /// Checks the descriptor and the padding of the `n`th section, which holds plain bytes. Returns their place.
+    fn plain(&mut self, n: usize, kind: u32) -> Result<Text, ImageError> {
         let bytes = self.bytes;
-        let (at, kind) = descriptor_field(bytes, n, 0);
-        check(kind == expected, at, "a string section", kind as u64)?;
-        let (at, start) = descriptor_field(bytes, n, 1);
-        check(
-            start as usize == self.next,
-            at,
-            "contiguous sections",
-            start as u64,
-        )?;
+        let offset = self.start(n, kind, "a string section")?;
         let (at, bits) = descriptor_field(bytes, n, 3);
         check(bits == 0, at, "no buckets in a string section", bits as u64)?;
-        let (at, len) = descriptor_field(bytes, n, 2);
-        // Neither sum can overflow: an image has less than 2^32 bytes.
-        let end = (start as u64).wrapping_add(len as u64);
-        let next = end.wrapping_add(7) & !7;
-        check(
-            next <= bytes.len() as u64,
-            at,
-            "a section within the image",
-            len as u64,
-        )?;
-        zeros(bytes, end as usize, next as usize, "zero padding")?;
-        self.next = next as usize;
-        Ok((start, len))
+        let (_, len) = descriptor_field(bytes, n, 2);
+        // The sum cannot overflow: an image has less than 2^32 bytes.
+        let end = (offset as u64).wrapping_add(len as u64);
+        self.next = self.padded(n, end)?;
+        zeros(bytes, end as usize, self.next, "zero padding")?;
+        Ok(Text { offset, len })
     }
 
     /// Checks the `n`th section, which has to hold the texts of these entries. Entries may share one. Where it starts.
     fn texts(&mut self, n: usize, workloads: &Table, unix: &Table) -> Result<u32, ImageError> {
         let bytes = self.bytes;
-        let (start, len) = self.plain(n, TEXTS)?;
+        let Text { offset: start, len } = self.plain(n, TEXTS)?;
         let text = |at: usize, text: Text| {
             let end = (text.offset as u64).wrapping_add(text.len as u64);
             check(end <= len as u64, at, "a string within its section", end)?;
@@ -409,7 +357,7 @@ impl Reader<'_> {
     /// of the entries. Where it starts.
     fn names(&mut self, n: usize, instances: &Table) -> Result<u32, ImageError> {
         let bytes = self.bytes;
-        let (start, len) = self.plain(n, NAMES)?;
+        let Text { offset: start, len } = self.plain(n, NAMES)?;
         let mut used = 0_u32;
         let mut before: Option<InstanceEntry> = None;
         each(bytes, instances, |at, e: InstanceEntry| {
