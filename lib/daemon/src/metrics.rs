@@ -14,6 +14,29 @@ use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+/// Defines a struct of metrics, and its method `register`, which adds each field with the attribute
+/// `#[metric("name", "help text")]` to a registry. `make reference` reads the same attributes.
+#[macro_export]
+macro_rules! define_metrics {
+    (
+        $(#[$meta:meta])*
+        $vis:vis struct $name:ident {
+            $($(#[metric($metric:literal, $help:literal)])? $field_vis:vis $field:ident: $type:ty,)+
+        }
+    ) => {
+        $(#[$meta])*
+        $vis struct $name {
+            $($(#[doc = $help])? $field_vis $field: $type,)+
+        }
+
+        impl $name {
+            pub(crate) fn register(&self, registry: &mut ::prometheus_client::registry::Registry) {
+                $($(registry.register($metric, $help, self.$field.clone());)?)+
+            }
+        }
+    };
+}
+
 /// Media type of the exposition format.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

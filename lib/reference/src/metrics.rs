@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The metrics of a daemon, from the source that registers them. A scrape would leave out those that have no value yet.
 
+use syn::punctuated::Punctuated;
 use syn::visit::{self, Visit};
-use syn::{Expr, ExprField, ExprMethodCall, Field, File, Ident, Item, LitStr, Member};
+use syn::{Expr, ExprField, ExprMethodCall, Field, File, Ident, Item, LitStr, Member, Token};
 
 use crate::{fields, row};
 
@@ -12,7 +13,13 @@ use crate::{fields, row};
 /// # Panics
 /// If a field is not registered.
 pub fn metrics(source: &str, prefix: &str) -> String {
-    let file = syn::parse_file(source).expect("it is Rust");
+    let mut file = syn::parse_file(source).expect("it is Rust");
+    // The argument of `define_metrics!` is a struct.
+    for item in &mut file.items {
+        if let Item::Macro(call) = item {
+            *item = Item::Struct(call.mac.parse_body().expect("it defines metrics"));
+        }
+    }
     let mut registrations = Registrations::default();
     registrations.visit_file(&file);
     let rows = leaves(&file, "Metrics").into_iter().map(|field| {
@@ -25,7 +32,8 @@ pub fn metrics(source: &str, prefix: &str) -> String {
         let mut all = registrations.0.iter();
         let found = all.position(|it| it.members.contains(&name));
         let found = found.map(|at| registrations.0.remove(at));
-        let Some([name, help]) = found.as_ref().map(|it| &it.strings[..]) else {
+        let strings = found.map_or_else(|| declared(field), |it| it.strings);
+        let [name, help] = &strings[..] else {
             panic!("{name} is not registered with a name and a help text");
         };
         let mut kind = Words::default();
@@ -47,6 +55,16 @@ pub fn metrics(source: &str, prefix: &str) -> String {
         "| metric | type | meaning |\n|---|---|---|\n{}",
         rows.concat()
     )
+}
+
+/// The name and the help text in a field's attribute `metric`.
+fn declared(field: &Field) -> Vec<String> {
+    let Some(attribute) = field.attrs.iter().find(|it| it.path().is_ident("metric")) else {
+        return Vec::new();
+    };
+    let strings = attribute.parse_args_with(Punctuated::<LitStr, Token![,]>::parse_terminated);
+    let strings = strings.expect("the arguments are strings");
+    strings.iter().map(LitStr::value).collect()
 }
 
 /// The fields of a struct, with those of the file's other structs in place of the fields that hold them.

@@ -8,6 +8,7 @@ mod mesh;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use dsi_api::v1::TransportReport;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -32,43 +33,61 @@ pub(crate) struct KernelCounter {
     pub(crate) name: String,
 }
 
-/// The metrics of a manager.
-#[derive(Debug, Default)]
-pub(crate) struct Metrics {
-    pub(crate) connected: Gauge,
-    pub(crate) module: Gauge,
-    pub(crate) enforcing: Gauge,
-    pub(crate) policy_version: Gauge,
-    pub(crate) key_epoch: Gauge,
-    pub(crate) nodes: Gauge,
-    pub(crate) contacts: Gauge,
-    pub(crate) node_map_load: Gauge<f64, AtomicU64>,
-    pub(crate) tasks: Gauge,
-    pub(crate) sockets: Gauge,
-    pub(crate) queued: Gauge,
-    pub(crate) not_stored: Gauge,
-    pub(crate) lease_ends: Gauge,
-    pub(crate) unconfined: Gauge,
-    pub(crate) scan_failed: Gauge,
-    /// Running processes that were moved into their zones.
-    pub(crate) adopted: Counter,
-    /// Expiry of the node's certificate, in seconds since 1970.
-    pub(crate) certificate_ends: Gauge,
-    /// Renewals of the node's certificate.
-    pub(crate) renewals: Counter,
-    /// Failed attempts to renew the node's certificate.
-    pub(crate) renewals_failed: Counter,
-    /// Policies relayed to other managers.
-    pub(crate) policies_relayed: Counter,
-    /// 1 for each internal service that is running.
-    pub(crate) services: Family<ServiceLabel, Gauge>,
-    /// How often each internal service has crashed.
-    pub(crate) service_deaths: Family<ServiceLabel, Counter>,
-    pub(crate) mesh: MeshMetrics,
-    pub(crate) identity: IdentityMetrics,
-    pub(crate) containers: ContainerMetrics,
-    pub(crate) hosts: HostMetrics,
-    pub(crate) counters: Family<KernelCounter, Gauge>,
+dsi_daemon::define_metrics! {
+    /// The metrics of a manager.
+    #[derive(Debug, Default)]
+    pub(crate) struct Metrics {
+        #[metric("server_connected", "1 while a server is connected")]
+        pub(crate) connected: Gauge,
+        #[metric("module_present", "1 while the kernel module is loaded")]
+        pub(crate) module: Gauge,
+        #[metric("enforcing", "1 while the kernel enforces a policy, 0 in permissive mode or without one")]
+        pub(crate) enforcing: Gauge,
+        #[metric("policy_version", "Version of the kernel's active policy")]
+        pub(crate) policy_version: Gauge,
+        #[metric("key_epoch", "Key epoch of the kernel's labels")]
+        pub(crate) key_epoch: Gauge,
+        #[metric("kernel_nodes", "Nodes in the kernel's node map")]
+        pub(crate) nodes: Gauge,
+        #[metric("contacts", "Nodes that this node has a key for")]
+        pub(crate) contacts: Gauge,
+        #[metric("node_map_load_seconds", "Time from the arrival of the last update of the node map until the kernel had it")]
+        pub(crate) node_map_load: Gauge<f64, AtomicU64>,
+        #[metric("kernel_tasks", "Tasks outside the default zone")]
+        pub(crate) tasks: Gauge,
+        #[metric("kernel_sockets", "Sockets that the module tracks")]
+        pub(crate) sockets: Gauge,
+        #[metric("audit_queued", "Audit events queued for a server")]
+        pub(crate) queued: Gauge,
+        #[metric("not_stored", "State files that could not be written; a restart would load their older contents")]
+        pub(crate) not_stored: Gauge,
+        #[metric("key_lease_expiry_timestamp_seconds", "When this node rejects all others unless it reaches a server, in seconds since 1970; 0 while it has one, or without a limit")]
+        pub(crate) lease_ends: Gauge,
+        #[metric("unconfined_processes", "Processes that should be in a zone and are not")]
+        pub(crate) unconfined: Gauge,
+        #[metric("process_scan_failed", "1 while the processes cannot be checked")]
+        pub(crate) scan_failed: Gauge,
+        #[metric("processes_adopted", "Running processes that were moved into their zones")]
+        pub(crate) adopted: Counter,
+        #[metric("certificate_ends", "Expiry of the node's certificate, in seconds since 1970")]
+        pub(crate) certificate_ends: Gauge,
+        #[metric("certificate_renewals", "Renewals of the node's certificate")]
+        pub(crate) renewals: Counter,
+        #[metric("certificate_renewals_failed", "Failed attempts to renew the node's certificate")]
+        pub(crate) renewals_failed: Counter,
+        #[metric("policies_relayed", "Policies relayed to other managers")]
+        pub(crate) policies_relayed: Counter,
+        #[metric("service_up", "1 while an internal service of the manager is running, by `service`")]
+        pub(crate) services: Family<ServiceLabel, Gauge>,
+        #[metric("service_deaths", "Restarts of an internal service after a crash, by `service`")]
+        pub(crate) service_deaths: Family<ServiceLabel, Counter>,
+        pub(crate) mesh: MeshMetrics,
+        pub(crate) identity: IdentityMetrics,
+        pub(crate) containers: ContainerMetrics,
+        pub(crate) hosts: HostMetrics,
+        #[metric("kernel_counter", "Counters of the kernel module, by `name`")]
+        pub(crate) counters: Family<KernelCounter, Gauge>,
+    }
 }
 
 impl Metrics {
@@ -76,121 +95,8 @@ impl Metrics {
     pub(crate) fn new() -> (Arc<Self>, Registry) {
         let metrics = Arc::new(Self::default());
         let mut registry = Registry::with_prefix("dsi_smd");
-        registry.register(
-            "server_connected",
-            "1 while a server is connected",
-            metrics.connected.clone(),
-        );
-        registry.register(
-            "module_present",
-            "1 while the kernel module is loaded",
-            metrics.module.clone(),
-        );
-        registry.register(
-            "enforcing",
-            "1 while the kernel enforces a policy, 0 in permissive mode or without one",
-            metrics.enforcing.clone(),
-        );
-        registry.register(
-            "policy_version",
-            "Version of the kernel's active policy",
-            metrics.policy_version.clone(),
-        );
-        registry.register(
-            "key_epoch",
-            "Key epoch of the kernel's labels",
-            metrics.key_epoch.clone(),
-        );
-        registry.register(
-            "kernel_nodes",
-            "Nodes in the kernel's node map",
-            metrics.nodes.clone(),
-        );
-        registry.register(
-            "contacts",
-            "Nodes that this node has a key for",
-            metrics.contacts.clone(),
-        );
-        registry.register(
-            "node_map_load_seconds",
-            "Time from the arrival of the last update of the node map until the kernel had it",
-            metrics.node_map_load.clone(),
-        );
-        registry.register(
-            "kernel_tasks",
-            "Tasks outside the default zone",
-            metrics.tasks.clone(),
-        );
-        registry.register(
-            "kernel_sockets",
-            "Sockets that the module tracks",
-            metrics.sockets.clone(),
-        );
-        registry.register(
-            "audit_queued",
-            "Audit events queued for a server",
-            metrics.queued.clone(),
-        );
-        registry.register(
-            "not_stored",
-            "State files that could not be written; a restart would load their older contents",
-            metrics.not_stored.clone(),
-        );
-        registry.register(
-            "key_lease_expiry_timestamp_seconds",
-            "When this node rejects all others unless it reaches a server, in seconds since 1970; 0 while it has one, or without a limit",
-            metrics.lease_ends.clone(),
-        );
-        registry.register(
-            "unconfined_processes",
-            "Processes that should be in a zone and are not",
-            metrics.unconfined.clone(),
-        );
-        registry.register(
-            "process_scan_failed",
-            "1 while the processes cannot be checked",
-            metrics.scan_failed.clone(),
-        );
-        registry.register(
-            "processes_adopted",
-            "Running processes that were moved into their zones",
-            metrics.adopted.clone(),
-        );
-        registry.register(
-            "certificate_ends",
-            "Expiry of the node's certificate, in seconds since 1970",
-            metrics.certificate_ends.clone(),
-        );
-        registry.register(
-            "certificate_renewals",
-            "Renewals of the node's certificate",
-            metrics.renewals.clone(),
-        );
-        registry.register(
-            "certificate_renewals_failed",
-            "Failed attempts to renew the node's certificate",
-            metrics.renewals_failed.clone(),
-        );
-        registry.register(
-            "kernel_counter",
-            "Counters of the kernel module, by `name`",
-            metrics.counters.clone(),
-        );
-        registry.register(
-            "policies_relayed",
-            "Policies relayed to other managers",
-            metrics.policies_relayed.clone(),
-        );
-        registry.register(
-            "service_up",
-            "1 while an internal service of the manager is running, by `service`",
-            metrics.services.clone(),
-        );
-        registry.register(
-            "service_deaths",
-            "Restarts of an internal service after a crash, by `service`",
-            metrics.service_deaths.clone(),
-        );
+        metrics.register(&mut registry);
+        metrics.mesh.show(&TransportReport::default());
         metrics.mesh.register(&mut registry);
         metrics.identity.register(&mut registry);
         metrics.containers.register(&mut registry);

@@ -5,18 +5,22 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct ResultLabel {
     pub(crate) result: &'static str,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct ContainerMetrics {
-    pub(crate) answers: Family<ResultLabel, Counter>,
-    pub(crate) seconds: Histogram,
-    pub(crate) cached: Gauge,
+dsi_daemon::define_metrics! {
+    #[derive(Clone, Debug)]
+    pub(crate) struct ContainerMetrics {
+        #[metric("container_answers", "Container starts, exec sessions and health checks that were classified, by `result`: `zone`, `unselected`, `default` or `refused`")]
+        pub(crate) answers: Family<ResultLabel, Counter>,
+        #[metric("container_answer_seconds", "Time from the module's question about a container to the answer")]
+        pub(crate) seconds: Histogram,
+        #[metric("containers_cached", "Containers in the manager's cache")]
+        pub(crate) cached: Gauge,
+    }
 }
 
 impl Default for ContainerMetrics {
@@ -31,25 +35,5 @@ impl Default for ContainerMetrics {
             seconds: Histogram::new(exponential_buckets(0.001, 4.0, 8)),
             cached: Gauge::default(),
         }
-    }
-}
-
-impl ContainerMetrics {
-    pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "container_answers",
-            "Container starts, exec sessions and health checks that were classified, by `result`: `zone`, `unselected`, `default` or `refused`",
-            self.answers.clone(),
-        );
-        registry.register(
-            "container_answer_seconds",
-            "Time from the module's question about a container to the answer",
-            self.seconds.clone(),
-        );
-        registry.register(
-            "containers_cached",
-            "Containers in the manager's cache",
-            self.cached.clone(),
-        );
     }
 }

@@ -3,16 +3,21 @@
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 use crate::runtime::metrics::containers::ResultLabel;
 
-#[derive(Clone, Debug)]
-pub(crate) struct HostMetrics {
-    answers: Family<ResultLabel, Counter>,
-    waits: Family<ResultLabel, Counter>,
-    pub(crate) addresses: Gauge,
-    pub(crate) evicted: Counter,
+dsi_daemon::define_metrics! {
+    #[derive(Clone, Debug)]
+    pub(crate) struct HostMetrics {
+        #[metric("dns_answers", "DNS answers, by `result`: `matched` a rule, `unmatched`, matched but `untrusted`, `empty` (no address, or malformed), `missed` (on a TCP connection that was not seen whole), or `dropped` (too many for one zone)")]
+        answers: Family<ResultLabel, Counter>,
+        #[metric("host_waits", "Processes that waited for the address of a host name, by `result`: `known` or `unknown`")]
+        waits: Family<ResultLabel, Counter>,
+        #[metric("host_addresses", "Addresses of host names in the module, counted for each zone")]
+        pub(crate) addresses: Gauge,
+        #[metric("host_addresses_evicted", "Addresses of host names that were removed early to make room")]
+        pub(crate) evicted: Counter,
+    }
 }
 
 impl Default for HostMetrics {
@@ -49,28 +54,5 @@ impl HostMetrics {
     pub(crate) fn count_wait(&self, is_known: bool) {
         let result = if is_known { "known" } else { "unknown" };
         self.waits.get_or_create(&ResultLabel { result }).inc();
-    }
-
-    pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "dns_answers",
-            "DNS answers, by `result`: `matched` a rule, `unmatched`, matched but `untrusted`, `empty` (no address, or malformed), `missed` (on a TCP connection that was not seen whole), or `dropped` (too many for one zone)",
-            self.answers.clone(),
-        );
-        registry.register(
-            "host_waits",
-            "Processes that waited for the address of a host name, by `result`: `known` or `unknown`",
-            self.waits.clone(),
-        );
-        registry.register(
-            "host_addresses",
-            "Addresses of host names in the module, counted for each zone",
-            self.addresses.clone(),
-        );
-        registry.register(
-            "host_addresses_evicted",
-            "Addresses of host names that were removed early to make room",
-            self.evicted.clone(),
-        );
     }
 }

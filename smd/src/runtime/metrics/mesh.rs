@@ -4,40 +4,25 @@ use dsi_api::v1::TransportReport;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct StateLabel {
     state: &'static str,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct MeshMetrics {
-    paths: Family<StateLabel, Gauge>,
-    error: Gauge,
-    key_generation: Gauge,
+dsi_daemon::define_metrics! {
+    #[derive(Debug, Default)]
+    pub(crate) struct MeshMetrics {
+        #[metric("paths", "Paths to other nodes, by `state`: `direct`, `tunnelled`, `failed` or `pending`")]
+        paths: Family<StateLabel, Gauge>,
+        #[metric("tunnel_error", "1 while the tunnel or the probes cannot be set up")]
+        error: Gauge,
+        #[metric("tunnel_key_generation", "Generation of the node's newest tunnel key, 0 without one")]
+        key_generation: Gauge,
+    }
 }
 
 impl MeshMetrics {
-    pub(super) fn register(&self, registry: &mut Registry) {
-        self.show(&TransportReport::default());
-        registry.register(
-            "paths",
-            "Paths to other nodes, by `state`: `direct`, `tunnelled`, `failed` or `pending`",
-            self.paths.clone(),
-        );
-        registry.register(
-            "tunnel_error",
-            "1 while the tunnel or the probes cannot be set up",
-            self.error.clone(),
-        );
-        registry.register(
-            "tunnel_key_generation",
-            "Generation of the node's newest tunnel key, 0 without one",
-            self.key_generation.clone(),
-        );
-    }
-
     pub(crate) fn show(&self, report: &TransportReport) {
         for (state, count) in [
             ("direct", report.direct),
