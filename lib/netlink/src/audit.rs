@@ -9,13 +9,14 @@ use std::{
 };
 
 use dsi_engine::Phase;
-use netlink_packet_core::{DecodeError, NetlinkPayload};
+use netlink_packet_core::DecodeError;
 use rustix::io::Errno;
 
 use self::overrun::Overruns;
 use crate::{
     channel::{self, Channel},
     error::NetlinkError,
+    events,
     message::{Attributes, Payload},
     spec::{Class, Mode, Reason, event, operation},
 };
@@ -73,16 +74,15 @@ pub struct Event {
     pub instance: u64,
     /// The node's phase at the time of the decision; `None` if this program does not know it.
     pub phase: Option<Phase>,
+    /// The path of the AF_UNIX socket, the program or the file, as the module escaped it; empty for other accesses.
+    pub path: String,
 }
 
 /// A message received by an [`AuditSubscription`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Notice {
     /// A denied access, enforced or only audited.
     Denial(Box<Event>),
-    /// A denied access to an AF_UNIX socket, a program or a file, and its path as the module escaped it.
-    UnixDenial(Box<Event>, String),
     /// A policy was installed.
     PolicyChanged {
         /// The event's serial number since the module was loaded.
@@ -158,8 +158,8 @@ impl AuditSubscription {
             }
             match self.channel.notification() {
                 Ok(datagram) => {
-                    for mut notice in decode(&datagram)? {
-                        if let Notice::Denial(event) | Notice::UnixDenial(event, _) = &mut notice {
+                    for mut notice in events::decode(&datagram, OPERATION, notice)? {
+                        if let Notice::Denial(event) = &mut notice {
                             let dropped = self.overruns.deduct(socket, &mut event.suppressed);
                             self.waiting.extend(dropped);
                         }
@@ -175,32 +175,11 @@ impl AuditSubscription {
     }
 }
 
-pub(crate) fn decode(datagram: &[u8]) -> Result<Vec<Notice>, NetlinkError> {
-    let protocol = |detail| NetlinkError::Protocol {
-        operation: OPERATION,
-        detail,
-    };
-    let mut notices = Vec::new();
-    for message in channel::messages::<Payload>(datagram) {
-        let NetlinkPayload::InnerMessage(inner) = message.map_err(protocol)?.payload else {
-            continue;
-        };
-        notices.extend(notice(&inner.payload).map_err(|e| protocol(e.to_string()))?);
-    }
-    Ok(notices)
-}
-
 /// Decodes one message of the audit multicast group; an operation that this build does not know is skipped.
 pub(crate) fn notice(payload: &Payload) -> Result<Option<Notice>, DecodeError> {
     let a = payload.attributes();
     Ok(match payload.command {
-        operation::DENIAL => {
-            let event = Box::new(denial(a)?);
-            Some(match a.string(event::PATH)? {
-                Some(path) => Notice::UnixDenial(event, path),
-                None => Notice::Denial(event),
-            })
-        }
+        operation::DENIAL => Some(Notice::Denial(Box::new(denial(a)?))),
         operation::POLICY_CHANGED => Some(Notice::PolicyChanged {
             id: a.u64(event::ID)?.unwrap_or_default(),
             time_ns: a.u64(event::TIME_NS)?.unwrap_or_default(),
@@ -236,6 +215,7 @@ fn denial(a: Attributes<'_>) -> Result<Event, DecodeError> {
         hook: a.string(event::HOOK)?.unwrap_or_default(),
         instance: a.u64(event::INSTANCE)?.unwrap_or_default(),
         phase: a.u32(event::PHASE)?.and_then(Phase::from_number),
+        path: a.string(event::PATH)?.unwrap_or_default(),
     })
 }
 
@@ -286,10 +266,10 @@ mod tests {
     #[test]
     fn the_path_of_a_unix_socket_is_read() {
         let payload = Payload::new(operation::DENIAL).bytes(event::PATH, b"/run/a\\x20b\0");
-        let Some(Notice::UnixDenial(_, path)) = notice(&payload).unwrap() else {
+        let Some(Notice::Denial(event)) = notice(&payload).unwrap() else {
             panic!("no path")
         };
-        assert_eq!(path, r"/run/a\x20b");
+        assert_eq!(event.path, r"/run/a\x20b");
     }
 
     #[test]
@@ -297,11 +277,14 @@ mod tests {
         let payload = Payload::new(operation::DENIAL)
             .u32(event::CLASS, 5)
             .bytes(event::PATH, b"/etc/cron.d/a\0");
-        let Some(Notice::UnixDenial(event, path)) = notice(&payload).unwrap() else {
+        let Some(Notice::Denial(event)) = notice(&payload).unwrap() else {
             panic!("no path")
         };
-        assert_eq!(event.class, Class::FILE);
-        assert_eq!([event.class.to_string(), path], ["file", "/etc/cron.d/a"]);
+        assert_eq!(event.class, Class::File);
+        assert_eq!(
+            [event.class.to_string(), event.path],
+            ["file", "/etc/cron.d/a"]
+        );
     }
 
     #[test]

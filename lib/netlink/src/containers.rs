@@ -1,7 +1,5 @@
 //! The module's questions about containers that are starting, and the manager's answers.
 
-use std::time::Duration;
-
 use netlink_packet_core::DecodeError;
 
 use crate::{
@@ -25,24 +23,16 @@ pub struct ContainerQuestion {
 }
 
 /// A subscription to the module's questions about containers, on a socket of its own.
-pub struct ContainerQuestions(Repeated<ContainerQuestion>);
+pub type ContainerQuestions = Repeated<ContainerQuestion>;
 
 impl ContainerQuestions {
     /// Subscribes to the module's questions about containers.
     ///
     /// # Errors
-    /// The module is not loaded or reads no image newer than version 8, or the caller lacks `CAP_SYS_ADMIN`.
+    /// The module is not loaded, or the caller lacks `CAP_SYS_ADMIN`.
     pub fn open() -> Result<Self, NetlinkError> {
         let commands = &[operation::CONTAINER_QUESTION];
-        Repeated::open(commands, |family| family.containers, read).map(Self)
-    }
-
-    /// The next question; `None` if there was none within `timeout`.
-    ///
-    /// # Errors
-    /// The socket failed, or a message is malformed. The subscription stays usable.
-    pub fn next(&mut self, timeout: Duration) -> Result<Option<ContainerQuestion>, NetlinkError> {
-        self.0.next(timeout)
+        Self::subscribe(commands, |family| family.containers, read)
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
 type Reader<T> = fn(Attributes<'_>) -> Result<T, DecodeError>;
 
 /// A subscription to the module's events of some netlink commands, on a socket of its own.
-pub(crate) struct Repeated<T> {
+pub struct Repeated<T> {
     channel: Channel,
     commands: &'static [u8],
     read: Reader<T>,
@@ -26,7 +26,7 @@ pub(crate) struct Repeated<T> {
 }
 
 impl<T> Repeated<T> {
-    pub(crate) fn open(
+    pub(crate) fn subscribe(
         commands: &'static [u8],
         group: Group,
         read: Reader<T>,
@@ -46,7 +46,10 @@ impl<T> Repeated<T> {
     }
 
     /// The next event; `None` if there was none within `timeout`.
-    pub(crate) fn next(&mut self, timeout: Duration) -> Result<Option<T>, NetlinkError> {
+    ///
+    /// # Errors
+    /// The socket failed, or a message is malformed. The subscription stays usable.
+    pub fn next(&mut self, timeout: Duration) -> Result<Option<T>, NetlinkError> {
         let deadline = Instant::now() + timeout;
         let operation = operation_name(self.commands[0]);
         let fail = |source| NetlinkError::Socket { operation, source };
@@ -54,7 +57,12 @@ impl<T> Repeated<T> {
         while self.waiting.is_empty() && channel::readable(socket, Some(deadline)).map_err(fail)? {
             match self.channel.notification() {
                 Ok(datagram) => {
-                    let events = decode(&datagram, self.commands, self.read)?;
+                    let events = decode(&datagram, operation, |payload| {
+                        let is_wanted = self.commands.contains(&payload.command);
+                        is_wanted
+                            .then(|| (self.read)(payload.attributes()))
+                            .transpose()
+                    })?;
                     self.waiting.extend(events);
                 }
                 Err(error) if error.raw_os_error() == Some(Errno::NOBUFS.raw_os_error()) => {}
@@ -65,18 +73,17 @@ impl<T> Repeated<T> {
     }
 }
 
-fn decode<T>(datagram: &[u8], commands: &[u8], read: Reader<T>) -> Result<Vec<T>, NetlinkError> {
-    let protocol = |detail| NetlinkError::Protocol {
-        operation: operation_name(commands[0]),
-        detail,
-    };
+/// Decodes the events in a datagram. `read` returns `None` for a message that it skips.
+pub(crate) fn decode<T>(
+    datagram: &[u8],
+    operation: &'static str,
+    read: impl Fn(&Payload) -> Result<Option<T>, DecodeError>,
+) -> Result<Vec<T>, NetlinkError> {
+    let protocol = |detail| NetlinkError::Protocol { operation, detail };
     let mut events = Vec::new();
     for message in channel::messages::<Payload>(datagram) {
-        if let NetlinkPayload::InnerMessage(inner) = message.map_err(protocol)?.payload
-            && commands.contains(&inner.payload.command)
-        {
-            let event = read(inner.payload.attributes());
-            events.push(event.map_err(|error| protocol(error.to_string()))?);
+        if let NetlinkPayload::InnerMessage(inner) = message.map_err(protocol)?.payload {
+            events.extend(read(&inner.payload).map_err(|error| protocol(error.to_string()))?);
         }
     }
     Ok(events)

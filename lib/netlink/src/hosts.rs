@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use dsi_engine::host::KnownHost;
 use dsi_engine::records::kind;
@@ -74,7 +74,7 @@ pub enum HostEvent {
 }
 
 /// A subscription to those events, on a socket of its own. While one exists, processes wait for answers.
-pub struct HostEvents(Repeated<HostEvent>);
+pub type HostEvents = Repeated<HostEvent>;
 
 impl HostEvents {
     /// Subscribes.
@@ -83,7 +83,7 @@ impl HostEvents {
     /// The module is not loaded, or the caller lacks `CAP_SYS_ADMIN`.
     pub fn open() -> Result<Self, NetlinkError> {
         let commands = &[operation::DNS_REPLY, operation::HOST_QUESTION];
-        let events = Repeated::open(commands, |family| family.hosts, read_event)?;
+        let events = Self::subscribe(commands, |family| family.hosts, read_event)?;
         let socket = events.socket();
         rustix::net::sockopt::set_socket_recv_buffer_size_force(socket, RECEIVE_BUFFER)
             .or_else(|_| rustix::net::sockopt::set_socket_recv_buffer_size(socket, RECEIVE_BUFFER))
@@ -94,21 +94,13 @@ impl HostEvents {
                 operation: "dns-reply",
                 source,
             })?;
-        Ok(Self(events))
-    }
-
-    /// The next event; `None` if there was none within `timeout`.
-    ///
-    /// # Errors
-    /// The socket failed, or a message is malformed. The subscription stays usable.
-    pub fn next(&mut self, timeout: Duration) -> Result<Option<HostEvent>, NetlinkError> {
-        self.0.next(timeout)
+        Ok(events)
     }
 }
 
 impl AsFd for HostEvents {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.socket().as_fd()
+        self.socket().as_fd()
     }
 }
 

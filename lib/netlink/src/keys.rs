@@ -1,7 +1,5 @@
 //! Keys on demand: the module's requests for the keys of nodes that packets are waiting for.
 
-use std::time::Duration;
-
 use netlink_packet_core::DecodeError;
 
 use crate::{
@@ -13,8 +11,9 @@ use crate::{
     spec::{operation, transport},
 };
 
-/// A subscription to the module's key requests.
-pub struct KeyRequests(Repeated<Vec<u32>>);
+/// A subscription to the module's key requests, each a list of SnIDs. The module repeats a request every second until
+/// it has the keys.
+pub type KeyRequests = Repeated<Vec<u32>>;
 
 impl KeyRequests {
     /// Subscribes to the module's key requests.
@@ -22,16 +21,7 @@ impl KeyRequests {
     /// # Errors
     /// The module is not loaded, or the caller lacks `CAP_SYS_ADMIN`.
     pub fn open() -> Result<Self, NetlinkError> {
-        Repeated::open(&[operation::KEYS_WANTED], |family| family.keys, read).map(Self)
-    }
-
-    /// The SnIDs of the next request; `None` if there was none within `timeout`. The module repeats a request every second
-    /// until it has the keys.
-    ///
-    /// # Errors
-    /// The socket failed, or a message is malformed. The subscription stays usable.
-    pub fn next(&mut self, timeout: Duration) -> Result<Option<Vec<u32>>, NetlinkError> {
-        self.0.next(timeout)
+        Self::subscribe(&[operation::KEYS_WANTED], |family| family.keys, read)
     }
 }
 

@@ -23,10 +23,9 @@ pub const GROUP_KEYS: &str = "keys";
 /// Multicast group on which the module copies DNS replies, and asks about addresses.
 pub const GROUP_HOSTS: &str = "hosts";
 
-/// Declares an enumeration of the specification; numbers that a newer module may send are kept as they are. A released
-/// enumeration cannot get variants, so later values are constants.
+/// Declares an enumeration of the specification; numbers that a newer module may send are kept as they are.
 macro_rules! enumeration {
-    ($(#[$meta:meta])* $type:ident { $($(#[$doc:meta])* $variant:ident = $number:literal $name:literal,)+ } $($(#[$later_doc:meta])* const $later:ident = $later_number:literal $later_name:literal;)*) => {
+    ($(#[$meta:meta])* $type:ident { $($(#[$doc:meta])* $variant:ident = $number:literal $name:literal,)+ }) => {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum $type {
@@ -36,10 +35,8 @@ macro_rules! enumeration {
         }
 
         impl $type {
-            $($(#[$later_doc])* pub const $later: Self = Self::Other($later_number);)*
-
             #[cfg(test)]
-            pub(crate) const TABLE: &'static [(&'static str, u64)] = &[$(($name, $number),)+ $(($later_name, $later_number),)*];
+            pub(crate) const TABLE: &'static [(&'static str, u64)] = &[$(($name, $number),)+];
 
             /// The value with this number.
             pub fn from_number(number: u32) -> Self {
@@ -54,7 +51,6 @@ macro_rules! enumeration {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 match self {
                     $(Self::$variant => f.write_str($name),)+
-                    $(Self::Other($later_number) => f.write_str($later_name),)*
                     Self::Other(number) => write!(f, "unknown-{number}"),
                 }
             }
@@ -142,9 +138,9 @@ enumeration! {
         Process = 3 "process",
         /// System permissions.
         System = 4 "system",
+        /// File rules.
+        File = 5 "file",
     }
-    /// File rules.
-    const FILE = 5 "file";
 }
 
 /// The operation's name, for messages.

@@ -41,5 +41,6 @@ pub fn read_any(datagram: &[u8]) -> (usize, usize) {
             _ => {}
         }
     }
-    (messages, audit::decode(datagram).map_or(0, |all| all.len()))
+    let notices = crate::events::decode(datagram, "audit", audit::notice);
+    (messages, notices.map_or(0, |all| all.len()))
 }

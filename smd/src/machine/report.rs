@@ -67,20 +67,15 @@ impl Machine {
     }
 
     fn noticed(&mut self, notice: Notice, ends: Ends) {
-        let message = |event: &dsi_netlink::Event, path| v1::AuditEvent {
-            path,
-            source_process: ends.source,
-            target_process: ends.target,
-            ..audit::message(event, self.identity.node.snid)
-        };
         match notice {
-            Notice::Denial(event) => self.queue.push(message(&event, String::new())),
-            Notice::UnixDenial(event, path) => self.queue.push(message(&event, path)),
+            Notice::Denial(event) => self.queue.push(v1::AuditEvent {
+                source_process: ends.source,
+                target_process: ends.target,
+                ..audit::message(&event, self.identity.node.snid)
+            }),
             Notice::PolicyChanged { .. } => self.poll_wanted = true,
             Notice::Dropped(count) => self.queue.lose(count),
             Notice::Lost => self.queue.lose(1),
-            // A kind of notice that a newer module sends.
-            _ => {}
         }
     }
 }

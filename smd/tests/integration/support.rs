@@ -328,6 +328,7 @@ pub fn denial(id: u64) -> Event {
         hook: "socket_sock_rcv_skb".into(),
         instance: 0x1234_5678_0bad_cafe,
         phase: Some(Phase::Installation),
+        path: String::new(),
     }
 }
 

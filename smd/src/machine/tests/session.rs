@@ -60,6 +60,7 @@ fn events_wait_for_a_server_and_come_after_the_report() {
         hook: "h".into(),
         instance: 0x1234_5678_0bad_cafe,
         phase: Some(dsi_netlink::Phase::Installation),
+        path: String::new(),
     };
     world.feed(Event::Collected(Collected {
         notices: vec![(Notice::Denial(Box::new(event)), Ends::default())],

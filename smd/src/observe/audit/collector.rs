@@ -111,9 +111,11 @@ impl Recording {
 }
 
 /// Gives each denial of a zone's access to a server outside the name that the zone has looked up, as its path.
-fn with_host_names(notices: Vec<Notice>, hosts: &Hosts) -> Vec<Notice> {
+fn with_host_names(mut notices: Vec<Notice>, hosts: &Hosts) -> Vec<Notice> {
     let server = |notice: &Notice| match notice {
-        Notice::Denial(it) if it.class == Class::Network && it.tscid == ScId::OUTSIDE.0 => {
+        Notice::Denial(it)
+            if it.class == Class::Network && it.tscid == ScId::OUTSIDE.0 && it.path.is_empty() =>
+        {
             // A name server is given by its address, but Go uses its port to sort the addresses of any name.
             let is_sorting = it.protocol == UDP && it.hook == "socket_connect";
             let address = it
@@ -124,11 +126,12 @@ fn with_host_names(notices: Vec<Notice>, hosts: &Hosts) -> Vec<Notice> {
         _ => None,
     };
     let names = hosts.names(&Vec::from_iter(notices.iter().map(server)));
-    let named = notices.into_iter().zip(names).map(|pair| match pair {
-        (Notice::Denial(event), Some(name)) => Notice::UnixDenial(event, name),
-        (notice, _) => notice,
-    });
-    named.collect()
+    for (notice, name) in notices.iter_mut().zip(names) {
+        if let (Notice::Denial(event), Some(name)) = (notice, name) {
+            event.path = name;
+        }
+    }
+    notices
 }
 
 /// Waits for at least one notice, and returns all that have arrived.

@@ -47,7 +47,7 @@ pub(crate) fn message(event: &Event, snid: u32) -> AuditEvent {
         suppressed: event.suppressed,
         hook: event.hook.clone(),
         phase: event.phase.map_or("", |phase| phase.name()).to_owned(),
-        path: String::new(),
+        path: event.path.clone(),
     }
 }
 
@@ -84,6 +84,7 @@ mod tests {
             hook: String::new(),
             instance: 0x1234_5678_0bad_cafe,
             phase: None,
+            path: String::new(),
         };
         assert_eq!(message(&event, 2).id, "2-0badcafe-5");
         event.instance += 1;

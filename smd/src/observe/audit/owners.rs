@@ -245,6 +245,7 @@ mod tests {
             hook: "socket_sock_rcv_skb".to_owned(),
             instance: 1,
             phase: None,
+            path: String::new(),
         }
     }
 

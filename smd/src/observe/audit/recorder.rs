@@ -76,9 +76,7 @@ impl Recorder {
         let deadline = Instant::now() + NAME_WAIT;
         let resolve = |notice| {
             let ends = match &notice {
-                Notice::Denial(event) | Notice::UnixDenial(event, _) => {
-                    self.owners.ends(event, self.own, deadline, zone_of)
-                }
+                Notice::Denial(event) => self.owners.ends(event, self.own, deadline, zone_of),
                 _ => Ends::default(),
             };
             (notice, ends)
