@@ -6,8 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
-    DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData,
-    SubjectPublicKeyInfo,
+    DnType, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData, SubjectPublicKeyInfo,
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, CertificateSigningRequestDer};
@@ -19,7 +18,7 @@ use crate::error::PkiError;
 use crate::identity::{Identity, Role};
 use crate::key::PrivateKey;
 use crate::lifetime::Lifetime;
-use crate::params::{ca, common, leaf, server, validity};
+use crate::params::{ca, client, common, server, validity};
 use crate::roots::{short, verify};
 
 /// The cluster's certificate authority: its certificate and its key.
@@ -55,13 +54,9 @@ impl Authority {
         key: PrivateKey,
         now: SystemTime,
     ) -> Result<Self, PkiError> {
-        let certificate =
-            ca(name, now)
-                .self_signed(&key.pair()?)
-                .map_err(|source| PkiError::Make {
-                    what: "the CA's certificate",
-                    source,
-                })?;
+        let certificate = ca(name, now)
+            .self_signed(&key.pair()?)
+            .map_err(PkiError::make("the CA's certificate"))?;
         Ok(Self {
             key,
             certificate_der: certificate.der().to_vec(),
@@ -91,10 +86,9 @@ impl Authority {
     /// Issues the certificate of an issuing CA, valid as long as this root. Only secondary CAs can be below an issuing CA.
     pub fn issue_issuer(&self, request_pem: &[u8], now: SystemTime) -> Result<Vec<u8>, PkiError> {
         let request = CertificateSigningRequestDer::from_pem_slice(request_pem);
-        let key = requested_key(&request.map_err(|error| PkiError::Pem {
-            what: "certificate signing request",
-            fault: error.to_string(),
-        })?)?;
+        let key = requested_key(
+            &request.map_err(|error| PkiError::pem("certificate signing request", error))?,
+        )?;
         let id = u64::from_be_bytes(short(&key.subject_public_key_info()));
         let mut params = ca(common(&format!("DSI issuing CA {id:016x}")), now);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
@@ -135,10 +129,7 @@ impl Authority {
         key: &PrivateKey,
         now: SystemTime,
     ) -> Result<Vec<u8>, PkiError> {
-        self.sign(
-            &leaf(identity, ExtendedKeyUsagePurpose::ClientAuth, now)?,
-            &key.pair()?,
-        )
+        self.sign(&client(identity, now)?, &key.pair()?)
     }
 
     /// Issues the certificate of a manager or an administrator from a signing request, with the given validity. Only
@@ -152,7 +143,7 @@ impl Authority {
         valid_for: Duration,
     ) -> Result<Vec<u8>, PkiError> {
         let key = requested_key(request_der)?;
-        let mut params = leaf(identity, ExtendedKeyUsagePurpose::ClientAuth, now)?;
+        let mut params = client(identity, now)?;
         validity(&mut params, now, valid_for);
         params.distinguished_name = common(common_name);
         self.sign(&params, &key)
@@ -182,11 +173,10 @@ impl Authority {
         )
         .map_err(|_| PkiError::Identity("it was issued by a different CA"))?;
         let key = SubjectPublicKeyInfo::from_der(parse(former)?.public_key().raw);
-        let key = key.map_err(|source| PkiError::Make {
-            what: "a certificate for the previous certificate's key",
-            source,
-        })?;
-        let params = leaf(&identity, ExtendedKeyUsagePurpose::ClientAuth, now)?;
+        let key = key.map_err(PkiError::make(
+            "a certificate for the previous certificate's key",
+        ))?;
+        let params = client(&identity, now)?;
         self.sign(&params, &key)
     }
 
@@ -196,13 +186,9 @@ impl Authority {
         params: &CertificateParams,
         key: &impl PublicKeyData,
     ) -> Result<Vec<u8>, PkiError> {
-        let certificate =
-            params
-                .signed_by(key, &self.issuer()?)
-                .map_err(|source| PkiError::Make {
-                    what: "a certificate",
-                    source,
-                })?;
+        let certificate = params
+            .signed_by(key, &self.issuer()?)
+            .map_err(PkiError::make("a certificate"))?;
         let mut chain = certificate.der().to_vec();
         let own = parse(&self.certificate_der)?;
         if own.subject() != own.issuer() {
@@ -213,10 +199,8 @@ impl Authority {
 
     pub(crate) fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {
         let certificate = CertificateDer::from(self.certificate_der.as_slice());
-        Issuer::from_ca_cert_der(&certificate, self.key.pair()?).map_err(|source| PkiError::Make {
-            what: "the CA from its certificate",
-            source,
-        })
+        Issuer::from_ca_cert_der(&certificate, self.key.pair()?)
+            .map_err(PkiError::make("the CA from its certificate"))
     }
 }
 

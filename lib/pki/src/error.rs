@@ -45,3 +45,16 @@ pub enum PkiError {
     #[error(transparent)]
     Name(#[from] NameError),
 }
+
+impl PkiError {
+    /// Converts the library's error in creating `what`.
+    pub(crate) fn make(what: &'static str) -> impl FnOnce(rcgen::Error) -> Self {
+        move |source| Self::Make { what, source }
+    }
+
+    /// The error for PEM text that should contain `what`.
+    pub(crate) fn pem(what: &'static str, fault: impl ToString) -> Self {
+        let fault = fault.to_string();
+        Self::Pem { what, fault }
+    }
+}

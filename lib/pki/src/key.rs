@@ -25,20 +25,14 @@ impl fmt::Debug for PrivateKey {
 impl PrivateKey {
     /// A new key, from the operating system's randomness.
     pub fn generate() -> Result<Self, PkiError> {
-        let pair =
-            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|source| PkiError::Make {
-                what: "a private key",
-                source,
-            })?;
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+            .map_err(PkiError::make("a private key"))?;
         Ok(Self(Zeroizing::new(pair.serialize_der())))
     }
 
     /// Reads a PKCS#8 PEM text.
     pub fn from_pem(pem: &[u8]) -> Result<Self, PkiError> {
-        let fault = |fault: String| PkiError::Pem {
-            what: "private key",
-            fault,
-        };
+        let fault = |fault: String| PkiError::pem("private key", fault);
         match PrivateKeyDer::from_pem_slice(pem).map_err(|error| fault(error.to_string()))? {
             PrivateKeyDer::Pkcs8(der) => Self::from_pkcs8(der.secret_pkcs8_der()),
             _ => Err(fault("the key is not in PKCS#8 format".into())),
@@ -78,10 +72,7 @@ impl PrivateKey {
         params.distinguished_name = common(common_name);
         let request = params
             .serialize_request(&self.pair()?)
-            .map_err(|source| PkiError::Make {
-                what: "a certificate signing request",
-                source,
-            })?;
+            .map_err(PkiError::make("a certificate signing request"))?;
         Ok(request.der().to_vec())
     }
 
@@ -105,10 +96,7 @@ impl PrivateKey {
             &PrivatePkcs8KeyDer::from(self.0.as_slice()),
             &PKCS_ECDSA_P256_SHA256,
         )
-        .map_err(|source| PkiError::Make {
-            what: "a key pair from the private key",
-            source,
-        })
+        .map_err(PkiError::make("a key pair from the private key"))
     }
 }
 

@@ -19,10 +19,10 @@ pub(crate) fn server(
     hosts: &[String],
     now: SystemTime,
 ) -> Result<CertificateParams, PkiError> {
-    let mut params = leaf(identity, ExtendedKeyUsagePurpose::ServerAuth, now)?;
+    let mut params = client(identity, now)?;
     params
         .extended_key_usages
-        .push(ExtendedKeyUsagePurpose::ClientAuth);
+        .insert(0, ExtendedKeyUsagePurpose::ServerAuth);
     let arbiter = [ARBITER_HOST.to_owned()];
     let hosts = match identity.role {
         Role::Arbiter { .. } => &arbiter,
@@ -47,26 +47,34 @@ pub(crate) fn ca(name: DistinguishedName, now: SystemTime) -> CertificateParams 
     params
 }
 
-pub(crate) fn leaf(
-    identity: &Identity,
-    usage: ExtendedKeyUsagePurpose,
-    now: SystemTime,
-) -> Result<CertificateParams, PkiError> {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = match &identity.role {
+/// The profile of a manager's or an administrator's certificate.
+pub(crate) fn client(identity: &Identity, now: SystemTime) -> Result<CertificateParams, PkiError> {
+    let name = match &identity.role {
         Role::Server { name } | Role::Arbiter { name } | Role::Administrator { name } => {
-            common(name)
+            name.clone()
         }
-        Role::Manager { snid } => common(&format!("node {snid}")),
+        Role::Manager { snid } => format!("node {snid}"),
     };
-    params.subject_alt_names = vec![SanType::URI(ia5(&identity.to_string())?)];
-    params.is_ca = IsCa::ExplicitNoCa;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![usage];
-    params.use_authority_key_identifier_extension = true;
-    params.serial_number = Some(serial());
+    let mut params = leaf(&name, vec![SanType::URI(ia5(&identity.to_string())?)]);
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     validity(&mut params, now, LEAF_VALIDITY);
     Ok(params)
+}
+
+/// The profile of a certificate for TLS servers and clients, without a validity.
+pub(crate) fn leaf(common_name: &str, alternative_names: Vec<SanType>) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = common(common_name);
+    params.subject_alt_names = alternative_names;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::ServerAuth,
+        ExtendedKeyUsagePurpose::ClientAuth,
+    ];
+    params.use_authority_key_identifier_extension = true;
+    params.serial_number = Some(serial());
+    params
 }
 
 pub(crate) fn validity(params: &mut CertificateParams, now: SystemTime, valid_for: Duration) {
@@ -81,10 +89,7 @@ pub(crate) fn common(name: &str) -> DistinguishedName {
 }
 
 pub(crate) fn ia5(text: &str) -> Result<Ia5String, PkiError> {
-    Ia5String::try_from(text).map_err(|source| PkiError::Make {
-        what: "a certificate's alternative name",
-        source,
-    })
+    Ia5String::try_from(text).map_err(PkiError::make("a certificate's alternative name"))
 }
 
 pub(crate) fn serial() -> SerialNumber {

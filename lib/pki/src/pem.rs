@@ -17,20 +17,14 @@ pub fn certificate_pem(der: &[u8]) -> String {
 pub fn certificate_from_pem(pem: &[u8]) -> Result<Vec<u8>, PkiError> {
     CertificateDer::from_pem_slice(pem)
         .map(|der| der.to_vec())
-        .map_err(|error| PkiError::Pem {
-            what: "certificate",
-            fault: error.to_string(),
-        })
+        .map_err(|error| PkiError::pem("certificate", error))
 }
 
 /// All certificates of a PEM text, as [`split`] takes them.
 pub fn chain_from_pem(pem: &[u8]) -> Result<Vec<u8>, PkiError> {
     let mut chain = certificate_from_pem(pem)?;
     for certificate in CertificateDer::pem_slice_iter(pem).skip(1) {
-        chain.extend_from_slice(&certificate.map_err(|error| PkiError::Pem {
-            what: "certificate",
-            fault: error.to_string(),
-        })?);
+        chain.extend_from_slice(&certificate.map_err(|error| PkiError::pem("certificate", error))?);
     }
     Ok(chain)
 }

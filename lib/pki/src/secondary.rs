@@ -7,10 +7,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use rcgen::{
-    BasicConstraints, CertificateParams, CustomExtension, ExtendedKeyUsagePurpose, IsCa,
-    KeyUsagePurpose, SanType,
-};
+use rcgen::{BasicConstraints, CustomExtension, IsCa, SanType};
 use uuid::Uuid;
 use x509_cert::der::asn1::{Ia5String, OctetString};
 use x509_cert::der::{self, Encode as _};
@@ -19,11 +16,10 @@ use x509_cert::ext::pkix::constraints::name::GeneralSubtree;
 use x509_cert::ext::pkix::name::GeneralName;
 
 use crate::authority::{Authority, requested_key};
-use crate::certificate::parse;
 use crate::error::PkiError;
 use crate::key::PrivateKey;
 use crate::lifetime::DAY;
-use crate::params::{ca, common, ia5, serial, validity};
+use crate::params::{ca, common, ia5, leaf, validity};
 
 /// How long a secondary CA is valid at most.
 const VALIDITY: Duration = DAY.saturating_mul(30);
@@ -103,26 +99,16 @@ impl Authority {
         now: SystemTime,
         valid_for: Duration,
     ) -> Result<Vec<u8>, PkiError> {
-        let mut params = CertificateParams::default();
-        params.distinguished_name = common("DSI program");
-        params.subject_alt_names = vec![SanType::DnsName(ia5(name)?)];
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
-        params.use_authority_key_identifier_extension = true;
-        params.serial_number = Some(serial());
-        validity(&mut params, now, valid_for.min(VALIDITY));
-        let own = parse(self.certificate_der())?.validity().not_after;
-        params.not_after = params.not_after.min(own.to_datetime());
+        let mut params = leaf("DSI program", vec![SanType::DnsName(ia5(name)?)]);
+        self.limit(&mut params, now, valid_for.min(VALIDITY))?;
         self.sign(&params, &key.pair()?)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use rcgen::CertificateParams;
+
     use super::*;
     use crate::identity::{ARBITER_HOST, Identity, Role};
     use crate::roots::verify;

@@ -6,9 +6,8 @@
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, ExtendedKeyUsagePurpose,
-    IsCa, KeyIdMethod, KeyUsagePurpose, PublicKeyData as _, RevokedCertParams, SanType,
-    SerialNumber,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, IsCa, KeyIdMethod,
+    PublicKeyData as _, RevokedCertParams, SanType, SerialNumber,
 };
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
@@ -19,7 +18,7 @@ use crate::digest_key::SubjectKey;
 use crate::error::PkiError;
 use crate::key::PrivateKey;
 use crate::lifetime::{BACKDATE, DAY};
-use crate::params::{ca, common, ia5, serial, validity};
+use crate::params::{ca, common, ia5, leaf, serial, validity};
 use crate::pem::pem_text;
 use crate::roots::short;
 use crate::secondary::{NameKind, constraints};
@@ -80,10 +79,7 @@ impl Authority {
         let mut params = zone_ca(&name, trust_domain, 1, now)?;
         validity(&mut params, now, valid_for);
         let root = params.self_signed(&key.pair()?);
-        let root = root.map_err(|source| PkiError::Make {
-            what: "a zone's root",
-            source,
-        })?;
+        let root = root.map_err(PkiError::make("a zone's root"))?;
         Self::load(root.der().to_vec(), key)
     }
 
@@ -120,19 +116,11 @@ impl Authority {
         valid_for: Duration,
     ) -> Result<Vec<u8>, PkiError> {
         let domain = trust_domain_of(spiffe_id).ok_or(PkiError::Identity("not a SPIFFE ID"))?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = common("DSI workload");
-        params.subject_alt_names = vec![
+        let names = vec![
             SanType::URI(ia5(spiffe_id)?),
             SanType::DnsName(ia5(domain)?),
         ];
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
-        params.serial_number = Some(serial());
+        let mut params = leaf("DSI workload", names);
         self.limit(&mut params, now, valid_for)?;
         self.sign(&params, &key.public_point()?)
     }
@@ -161,15 +149,12 @@ impl Authority {
             key_identifier_method: KeyIdMethod::Sha256,
         };
         let crl = params.signed_by(&self.issuer()?);
-        let crl = crl.map_err(|source| PkiError::Make {
-            what: "a CRL",
-            source,
-        })?;
+        let crl = crl.map_err(PkiError::make("a CRL"))?;
         Ok(crl.der().to_vec())
     }
 
     /// Sets the validity of a certificate that this CA issues, and names this CA's key in it.
-    fn limit(
+    pub(crate) fn limit(
         &self,
         params: &mut CertificateParams,
         now: SystemTime,

@@ -78,9 +78,7 @@ pub(super) fn certificate(
     params.is_ca = IsCa::NoCa;
     let identifier =
         OctetString::new(params.key_identifier(key)).and_then(|octets| octets.to_der());
-    let identifier = identifier.map_err(|e| SignatureError::Key {
-        detail: e.to_string(),
-    })?;
+    let identifier = identifier.map_err(|e| SignatureError::Key(e.to_string()))?;
     params.custom_extensions = vec![CustomExtension::from_oid_content(
         SUBJECT_KEY_IDENTIFIER,
         identifier,
@@ -107,9 +105,7 @@ pub(crate) fn signer_certificate(der: &[u8]) -> Result<SignerCertificate, Signat
     let certificate = anchor(der)?;
     let constraints = certificate.tbs_certificate.get::<BasicConstraints>();
     let (_, constraints) = constraints
-        .map_err(|error| SignatureError::Anchor {
-            detail: error.to_string(),
-        })?
+        .map_err(|error| SignatureError::Anchor(error.to_string()))?
         .unwrap_or((
             false,
             BasicConstraints {
@@ -168,9 +164,7 @@ fn flaw(certificate: &Certificate, der: &[u8], key: &[u8]) -> Option<&'static st
 }
 
 pub(super) fn anchor(der: &[u8]) -> Result<Certificate, SignatureError> {
-    Certificate::from_der(der).map_err(|e| SignatureError::Anchor {
-        detail: e.to_string(),
-    })
+    Certificate::from_der(der).map_err(|e| SignatureError::Anchor(e.to_string()))
 }
 
 /// The certificate's P-256 point.
@@ -192,9 +186,7 @@ pub(super) fn public_key(certificate: &Certificate) -> Result<Vec<u8>, Signature
     let point = spki.subject_public_key.as_bytes();
     point
         .map(<[u8]>::to_vec)
-        .ok_or_else(|| SignatureError::Anchor {
-            detail: "its key is not a whole number of bytes".to_owned(),
-        })
+        .ok_or_else(|| SignatureError::Anchor("its key is not a whole number of bytes".to_owned()))
 }
 
 /// Issuer and serial number, by which a signature names its signer.

@@ -35,9 +35,7 @@ use super::signer::Signer;
 /// [`SignatureError::Key`] if the key refuses to sign.
 pub fn sign_detached(signer: &Signer, data: &[u8]) -> Result<Vec<u8>, SignatureError> {
     let signature = signer.sign(data)?;
-    let encoding = |error: x509_cert::der::Error| SignatureError::Malformed {
-        detail: error.to_string(),
-    };
+    let encoding = |error: x509_cert::der::Error| SignatureError::Malformed(error.to_string());
     let digest = algorithm(ID_SHA_256);
     let info = CmsSignerInfo {
         version: CmsVersion::V1,
@@ -111,7 +109,7 @@ pub fn verify_detached(
 
 /// Parses a CMS message, and checks that it is a detached signature.
 fn signed_data(signature: &[u8]) -> Result<SignedData, SignatureError> {
-    let malformed = |detail: String| SignatureError::Malformed { detail };
+    let malformed = SignatureError::Malformed;
     let message = ContentInfo::from_der(signature).map_err(|e| malformed(e.to_string()))?;
     if message.content_type != ID_SIGNED_DATA {
         return Err(malformed(format!(

@@ -10,11 +10,8 @@ pub enum SignatureError {
     )]
     Missing,
     /// The signature cannot be parsed.
-    #[error("the signature is not a detached CMS message in DER: {detail}")]
-    Malformed {
-        /// What is wrong with the encoding.
-        detail: String,
-    },
+    #[error("the signature is not a detached CMS message in DER: {0}")]
+    Malformed(String),
     /// The signature is by a signer other than the anchor.
     #[error(
         "the signature is by {found}, but this cluster trusts {expected}: sign with the cluster's own signer key"
@@ -57,21 +54,13 @@ pub enum SignatureError {
         expected: &'static str,
     },
     /// The anchor is not a usable certificate.
-    #[error("the policy anchor is not a usable X.509 certificate in DER: {detail}")]
-    Anchor {
-        /// What is wrong with the certificate.
-        detail: String,
-    },
+    #[error("the policy anchor is not a usable X.509 certificate in DER: {0}")]
+    Anchor(String),
     /// The signer's key cannot be used.
-    #[error("the signer's key cannot be used: {detail}")]
-    Key {
-        /// What is wrong with the key.
-        detail: String,
-    },
+    #[error("the signer's key cannot be used: {0}")]
+    Key(String),
 }
 
 pub(super) fn key_error(error: rcgen::Error) -> SignatureError {
-    SignatureError::Key {
-        detail: error.to_string(),
-    }
+    SignatureError::Key(error.to_string())
 }

@@ -32,9 +32,7 @@ pub trait HeldKey: Send + Sync {
 /// Signs `data` and returns the signature in DER. The signature is verified, because the token's private key may not
 /// match the public key stored beside it.
 pub(super) fn sign(key: &dyn HeldKey, data: &[u8]) -> Result<Vec<u8>, SignatureError> {
-    let refused = |detail: String| SignatureError::Key {
-        detail: format!("{}: {detail}", key.place()),
-    };
+    let refused = |detail: String| SignatureError::Key(format!("{}: {detail}", key.place()));
     let numbers = key
         .sign_digest(digest(&SHA256, data).as_ref())
         .map_err(refused)?;

@@ -144,9 +144,7 @@ pub fn hold_signer(
 
 fn own_key(key_pem: &str) -> Result<KeyPair, SignatureError> {
     KeyPair::from_pkcs8_pem_and_sign_algo(key_pem, &PKCS_ECDSA_P256_SHA256).map_err(|error| {
-        SignatureError::Key {
-            detail: format!("{error}: it must be an ECDSA P-256 key, PKCS #8 in PEM (`openssl pkcs8 -topk8 -nocrypt`)"),
-        }
+        SignatureError::Key(format!("{error}: it must be an ECDSA P-256 key, PKCS #8 in PEM (`openssl pkcs8 -topk8 -nocrypt`)"))
     })
 }
 
@@ -157,9 +155,9 @@ fn signer(
 ) -> Result<Signer, SignatureError> {
     let certificate = anchor(&certificate_der)?;
     if public_key(&certificate)? != key.point() {
-        return Err(SignatureError::Key {
-            detail: "it does not belong to the signer's certificate".to_owned(),
-        });
+        return Err(SignatureError::Key(
+            "it does not belong to the signer's certificate".to_owned(),
+        ));
     }
     Ok(Signer {
         key,

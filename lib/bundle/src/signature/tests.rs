@@ -145,14 +145,14 @@ fn missing_foreign_bad_and_malformed_are_told_apart() {
     let cut = &signature[..signature.len() - 1];
     assert!(matches!(
         verify_detached(anchor, DATA, cut),
-        Err(SignatureError::Malformed { .. })
+        Err(SignatureError::Malformed(_))
     ));
     let junk = verify_detached(anchor, DATA, b"-----BEGIN CMS-----").unwrap_err();
-    assert!(matches!(junk, SignatureError::Malformed { .. }));
+    assert!(matches!(junk, SignatureError::Malformed(_)));
 
     assert!(matches!(
         verify_detached(b"no certificate", DATA, &signature),
-        Err(SignatureError::Anchor { .. })
+        Err(SignatureError::Anchor(_))
     ));
 }
 
@@ -199,7 +199,7 @@ fn a_key_that_is_not_the_certificates_is_refused() {
         generate_signer("theirs").unwrap(),
     );
     let error = load_signer(ours.key_pem(), theirs.certificate_der()).unwrap_err();
-    assert!(matches!(error, SignatureError::Key { .. }));
+    assert!(matches!(error, SignatureError::Key(_)));
     assert!(load_signer("no key", ours.certificate_der()).is_err());
 }
 

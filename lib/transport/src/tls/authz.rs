@@ -16,11 +16,7 @@ fn certified<T>(request: &Request<T>, cluster: Uuid) -> Result<(Identity, Vec<u8
         .extensions()
         .get::<TlsConnectInfo<TcpConnectInfo>>()
         .and_then(TlsConnectInfo::peer_certs)
-        .ok_or_else(|| {
-            Status::unauthenticated(
-                "this service requires a client certificate issued by the cluster",
-            )
-        })?;
+        .unwrap_or_default();
     let leaf = certificates.first().ok_or_else(|| {
         Status::unauthenticated("this service requires a client certificate issued by the cluster")
     })?;
@@ -40,16 +36,11 @@ fn certified<T>(request: &Request<T>, cluster: Uuid) -> Result<(Identity, Vec<u8
 
 /// The SnID and certificate of the calling manager. Any other caller is rejected.
 pub fn require_manager<T>(request: &Request<T>, cluster: Uuid) -> Result<(u32, Vec<u8>), Status> {
-    match certified(request, cluster)? {
-        (
-            Identity {
-                role: Role::Manager { snid },
-                ..
-            },
-            certificate,
-        ) => Ok((snid, certificate)),
-        (other, _) => Err(Status::permission_denied(format!(
-            "{other} is not a manager; this service is for managers"
+    let (caller, certificate) = certified(request, cluster)?;
+    match caller.role {
+        Role::Manager { snid } => Ok((snid, certificate)),
+        _ => Err(Status::permission_denied(format!(
+            "{caller} is not a manager; this service is for managers"
         ))),
     }
 }
@@ -71,16 +62,11 @@ pub fn require_administrator<T>(
     request: &Request<T>,
     cluster: Uuid,
 ) -> Result<(String, Vec<u8>), Status> {
-    match certified(request, cluster)? {
-        (
-            Identity {
-                role: Role::Administrator { name },
-                ..
-            },
-            certificate,
-        ) => Ok((name, certificate)),
-        (other, _) => Err(Status::permission_denied(format!(
-            "{other} is not an administrator; this service is for administrators"
+    let (caller, certificate) = certified(request, cluster)?;
+    match caller.role {
+        Role::Administrator { name } => Ok((name, certificate)),
+        _ => Err(Status::permission_denied(format!(
+            "{caller} is not an administrator; this service is for administrators"
         ))),
     }
 }
