@@ -8,7 +8,7 @@ use crate::error::StoreError;
 use crate::state::administrators::AdministratorsRejection;
 use crate::state::network::NetworkRejection;
 use crate::state::servers::ServersRejection;
-use crate::state::{LoginRejection, PoolRejection, Rejection};
+use crate::state::{LoginRejection, Outcome, PoolRejection, Rejection};
 use crate::store::ProposeError;
 
 impl From<ProposeError> for Status {
@@ -181,6 +181,11 @@ pub(super) fn status_of_refusal(refusal: &PolicyError) -> Status {
         | PolicyError::Compile(_)
         | PolicyError::OtherImage { .. } => Status::invalid_argument(message),
     }
+}
+
+/// The error for an outcome that the proposed command cannot have.
+pub(super) fn unexpected(outcome: &Outcome) -> Status {
+    Status::internal(format!("unexpected result from the store: {outcome:?}"))
 }
 
 pub(super) fn invalid(message: impl ToString) -> Status {

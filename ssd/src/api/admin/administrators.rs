@@ -2,7 +2,6 @@
 //! certificates.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use dsi_api::roles::{Role, named};
 use dsi_api::v1;
@@ -39,67 +38,6 @@ impl AdminService {
             .with_argument("name", &request.name)
             .with_argument("roles", request.roles.join(", "));
         let ttl = life_of_token(request.ttl_seconds, MAX_SERVER_TTL)?;
-        let made = self.administrator_token(administrator, act, request, ttl);
-        Ok(Response::new(made.await?))
-    }
-
-    pub(super) fn handle_list_administrators(
-        &self,
-    ) -> Result<Response<v1::ListAdministratorsResponse>, Status> {
-        let administrators = self.administrator_list();
-        Ok(Response::new(v1::ListAdministratorsResponse {
-            administrators,
-        }))
-    }
-
-    pub(super) async fn handle_set_roles(
-        &self,
-        request: Request<v1::SetRolesRequest>,
-    ) -> Result<Response<v1::SetRolesResponse>, Status> {
-        let (administrator, act) = AdminAction::of(&request)?;
-        let request = request.into_inner();
-        let act = act
-            .with_argument("name", &request.name)
-            .with_argument("roles", request.roles.join(", "));
-        self.change_roles(administrator, act, request).await?;
-        Ok(Response::new(v1::SetRolesResponse {}))
-    }
-
-    pub(super) async fn handle_remove_administrator(
-        &self,
-        request: Request<v1::RemoveAdministratorRequest>,
-    ) -> Result<Response<v1::RemoveAdministratorResponse>, Status> {
-        let (administrator, act) = AdminAction::of(&request)?;
-        let name = request.into_inner().name;
-        let act = act.with_argument("name", &name);
-        self.unregister_administrator(administrator, act, name)
-            .await?;
-        Ok(Response::new(v1::RemoveAdministratorResponse {}))
-    }
-
-    pub(super) async fn handle_renew_certificate(
-        &self,
-        request: Request<v1::RenewCertificateRequest>,
-    ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
-        let (administrator, act) = AdminAction::of(&request)?;
-        let cluster = self.context.store.state().cluster().uuid;
-        let (_, former) = tls::require_administrator(&request, cluster)?;
-        let certificate_der = self
-            .reissue_certificate(administrator, act, &former)
-            .await?;
-        Ok(Response::new(v1::RenewCertificateResponse {
-            certificate_der,
-        }))
-    }
-
-    /// Creates a token with which a new administrator can enrol.
-    async fn administrator_token(
-        &self,
-        administrator: String,
-        act: AdminAction,
-        request: v1::CreateAdministratorTokenRequest,
-        ttl: Duration,
-    ) -> Result<v1::CreateAdministratorTokenResponse, Status> {
         let name = request.name;
         dsi_pki::check_name(&name).map_err(invalid)?;
         let roles = roles(&request.roles)?;
@@ -117,15 +55,16 @@ impl AdminService {
         };
         self.administer(&act, command).await?;
         tracing::info!(administrator, name, "administrator token created");
-        Ok(v1::CreateAdministratorTokenResponse {
+        Ok(Response::new(v1::CreateAdministratorTokenResponse {
             token: secret.to_text().to_string(),
             expires_unix_ms,
             ca_der: self.ca.borrow().credentials.roots_der.clone(),
-        })
+        }))
     }
 
-    /// Lists the administrators in their API form.
-    fn administrator_list(&self) -> Vec<v1::Administrator> {
+    pub(super) fn handle_list_administrators(
+        &self,
+    ) -> Result<Response<v1::ListAdministratorsResponse>, Status> {
         let state = self.context.store.state();
         let members = state.administrators().members().iter();
         let info = |(name, one): (&String, &crate::state::administrators::Administrator)| {
@@ -136,16 +75,20 @@ impl AdminService {
                 since_unix_ms: one.since_unix_ms,
             }
         };
-        members.map(info).collect()
+        Ok(Response::new(v1::ListAdministratorsResponse {
+            administrators: members.map(info).collect(),
+        }))
     }
 
-    /// Replaces an administrator's roles.
-    async fn change_roles(
+    pub(super) async fn handle_set_roles(
         &self,
-        administrator: String,
-        act: AdminAction,
-        request: v1::SetRolesRequest,
-    ) -> Result<(), Status> {
+        request: Request<v1::SetRolesRequest>,
+    ) -> Result<Response<v1::SetRolesResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let request = request.into_inner();
+        let act = act
+            .with_argument("name", &request.name)
+            .with_argument("roles", request.roles.join(", "));
         let roles = roles(&request.roles)?;
         let name = request.name;
         tracing::info!(
@@ -155,40 +98,44 @@ impl AdminService {
             "role change requested"
         );
         let command = AdministratorsCommand::SetRoles { name, roles };
-        self.administer(&act, command).await
+        self.administer(&act, command).await?;
+        Ok(Response::new(v1::SetRolesResponse {}))
     }
 
-    /// Removes an administrator. Their open streams close without further action here.
-    async fn unregister_administrator(
+    /// Their open streams close without further action here.
+    pub(super) async fn handle_remove_administrator(
         &self,
-        administrator: String,
-        act: AdminAction,
-        name: String,
-    ) -> Result<(), Status> {
+        request: Request<v1::RemoveAdministratorRequest>,
+    ) -> Result<Response<v1::RemoveAdministratorResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let name = request.into_inner().name;
+        let act = act.with_argument("name", &name);
         let command = AdministratorsCommand::Remove { name: name.clone() };
         self.administer(&act, command).await?;
         tracing::info!(administrator, name, "administrator removed");
-        Ok(())
+        Ok(Response::new(v1::RemoveAdministratorResponse {}))
     }
 
-    /// Issues a new certificate for an administrator's registered key.
-    async fn reissue_certificate(
+    pub(super) async fn handle_renew_certificate(
         &self,
-        administrator: String,
-        act: AdminAction,
-        former: &[u8],
-    ) -> Result<Vec<u8>, Status> {
+        request: Request<v1::RenewCertificateRequest>,
+    ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let cluster = self.context.store.state().cluster().uuid;
+        let (_, former) = tls::require_administrator(&request, cluster)?;
         let now = self.context.clock.now();
         let ca = self.ca.borrow().clone();
         let renewed = ca
             .issuer()
-            .renew_administrator(former, &ca.credentials.roots_der, now);
+            .renew_administrator(&former, &ca.credentials.roots_der, now);
         let renewed = renewed.map_err(|error| Status::internal(error.to_string()))?;
         let command = act.command(Command::Nothing);
         self.context.store.propose(command, None).await?;
         self.context.history.note_issued(&renewed);
         tracing::info!(administrator, "administrator certificate renewed");
-        Ok(renewed)
+        Ok(Response::new(v1::RenewCertificateResponse {
+            certificate_der: renewed,
+        }))
     }
 
     async fn administer(

@@ -12,7 +12,7 @@ use super::policies::mode_of;
 use super::progress::ResponseStream;
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
-use crate::api::status::{status_of, status_of_refusal, status_of_rejection};
+use crate::api::status::{status_of, status_of_refusal, status_of_rejection, unexpected};
 use crate::context::Context;
 use crate::distribution::format_check;
 use crate::distribution::policy_check::{self, AcceptedPolicy, PolicyError, SubmittedPolicy};
@@ -174,9 +174,7 @@ impl AdminService {
         });
         let outcome = self.context.store.propose(command, None).await?;
         let Outcome::PolicyTakenBack { way_back } = outcome else {
-            return Err(Status::internal(format!(
-                "unexpected result from the store: {outcome:?}"
-            )));
+            return Err(unexpected(&outcome));
         };
         tracing::info!(
             administrator,

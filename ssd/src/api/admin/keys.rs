@@ -7,6 +7,7 @@ use tonic::{Request, Response, Status};
 use super::progress::ResponseStream;
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
+use crate::api::status::unexpected;
 use crate::context::Context;
 use crate::controllers::key_renewal;
 use crate::controllers::key_rotation::{self, Watch, progress};
@@ -15,20 +16,6 @@ use crate::store::ProposeError;
 
 /// The number of attempts to start a key rotation. A retry generates new secrets, because a node has joined meanwhile.
 const ATTEMPTS: usize = 16;
-
-/// Why a key rotation could not start.
-#[derive(Debug, thiserror::Error)]
-pub enum BeginError {
-    /// The cluster state rejected the command that starts the rotation, or the store failed.
-    #[error(transparent)]
-    Propose(#[from] ProposeError),
-    /// The store returned an unexpected outcome.
-    #[error("unexpected result from the store: {0:?}")]
-    Answer(Outcome),
-    /// The system's random number generator failed.
-    #[error("cannot generate the new keys: {0}")]
-    Random(#[from] getrandom::Error),
-}
 
 impl AdminService {
     pub(super) async fn handle_rotate_keys(
@@ -39,14 +26,7 @@ impl AdminService {
         let v1::RotateKeysRequest { force } = request.into_inner();
         let act = act.with_argument("forced", force);
         let watch = Watch::new(&self.context);
-        let epoch = begin(&self.context, &act, force)
-            .await
-            .map_err(|error| match error {
-                BeginError::Propose(error) => error.into(),
-                BeginError::Answer(_) | BeginError::Random(_) => {
-                    Status::internal(error.to_string())
-                }
-            })?;
+        let epoch = begin(&self.context, &act, force).await?;
         tracing::info!(administrator, epoch, force, "label key rotation started");
         Ok(self.follow("the key rotation", |context, answers| {
             report_rotation(context, epoch, watch, answers)
@@ -58,12 +38,13 @@ impl AdminService {
 ///
 /// # Errors
 /// See [`Rejection::RotationUnderWay`] and [`Rejection::KeysInUse`].
-pub async fn begin(context: &Context, act: &AdminAction, force: bool) -> Result<u32, BeginError> {
+async fn begin(context: &Context, act: &AdminAction, force: bool) -> Result<u32, Status> {
     let mut attempts = 0..ATTEMPTS;
     loop {
         attempts.next();
         key_renewal::until_settled(context).await;
-        let secrets = key_rotation::draw_secrets(context)?;
+        let secrets = key_rotation::draw_secrets(context)
+            .map_err(|error| Status::internal(format!("cannot generate the new keys: {error}")))?;
         let command = act.command(Command::RotateKeys { secrets, force });
         return match context.store.propose(command, None).await {
             Err(ProposeError::Rejected(Rejection::NodesChanged)) if !attempts.is_empty() => {
@@ -74,7 +55,7 @@ pub async fn begin(context: &Context, act: &AdminAction, force: bool) -> Result<
                 continue;
             }
             Ok(Outcome::Rotating { epoch }) => Ok(epoch),
-            Ok(other) => Err(BeginError::Answer(other)),
+            Ok(other) => Err(unexpected(&other)),
             Err(error) => Err(error.into()),
         };
     }

@@ -11,7 +11,7 @@ use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::addresses;
 use crate::api::authz::AdminAction;
-use crate::api::status::{invalid, status_of_rejection};
+use crate::api::status::{invalid, status_of_rejection, unexpected};
 use crate::distribution::format_check::listed;
 use crate::state::network::{
     self, Network, NetworkCommand, NetworkEdit, NetworkRejection, Settings, SettingsEdit, Transport,
@@ -201,9 +201,7 @@ impl AdminService {
             node_map_version, ..
         } = outcome
         else {
-            return Err(Status::internal(format!(
-                "unexpected result from the store: {outcome:?}"
-            )));
+            return Err(unexpected(&outcome));
         };
         tracing::info!(node_map_version, "network settings or addresses changed");
         Ok(self.follow("the change", |context, answers| {

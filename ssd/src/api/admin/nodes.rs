@@ -11,6 +11,7 @@ use super::blocking;
 use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
+use crate::api::status::unexpected;
 use crate::context::Context;
 use crate::controllers::network::store_link_local;
 use crate::state::{Command, Outcome, SnId, format};
@@ -55,9 +56,7 @@ impl AdminService {
                 tracing::info!(administrator, node = name, snid, "node approved");
                 Ok(Response::new(v1::ApproveNodeResponse { snid }))
             }
-            other => Err(Status::internal(format!(
-                "unexpected result from the store: {other:?}"
-            ))),
+            other => Err(unexpected(&other)),
         }
     }
 
@@ -122,9 +121,7 @@ impl AdminService {
             node_map_version,
         } = outcome
         else {
-            return Err(Status::internal(format!(
-                "unexpected result from the store: {outcome:?}"
-            )));
+            return Err(unexpected(&outcome));
         };
         // Disconnect only after the removal is stored, so that the node cannot reconnect.
         self.context.managers.disconnect(snid);
@@ -167,9 +164,7 @@ impl AdminService {
             snids,
         } = outcome
         else {
-            return Err(Status::internal(format!(
-                "unexpected result from the store: {outcome:?}"
-            )));
+            return Err(unexpected(&outcome));
         };
         tracing::info!(administrator, phase = name, nodes = ?snids, "phase set");
         Ok(self.follow("the phase change", |context, answers| {

@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
+use crate::api::status::invalid;
 use crate::identity::ca::Ca;
 use crate::state::Command;
 use crate::state::servers::Server;
@@ -21,10 +22,6 @@ const MAX_NAMED: usize = 10;
 
 /// How long to wait until this server uses a committed change of the cluster's root CAs.
 const APPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
-
-fn invalid(error: PkiError) -> Status {
-    Status::invalid_argument(error.to_string())
-}
 
 /// Whether a server or arbiter presents a certificate under the root `ca_der`. The local server is checked through `ca`
 /// instead, because it may be unable to reach its own advertised address.
@@ -46,7 +43,8 @@ impl AdminService {
     pub(super) async fn handle_list_roots(
         &self,
     ) -> Result<Response<v1::ListRootsResponse>, Status> {
-        let roots = self.root_list().await?;
+        let (_, roots_der) = self.decided_roots();
+        let roots = self.describe(&roots_der).await.map_err(invalid)?;
         Ok(Response::new(v1::ListRootsResponse { roots }))
     }
 
@@ -80,13 +78,7 @@ impl AdminService {
         (decided, roots)
     }
 
-    /// The cluster's root CAs, with the servers and nodes whose certificates are under each.
-    async fn root_list(&self) -> Result<Vec<v1::Root>, Status> {
-        self.describe(&self.decided_roots().1)
-            .await
-            .map_err(invalid)
-    }
-
+    /// The root CAs, with the servers and nodes whose certificates are under each.
     async fn describe(&self, roots_der: &[u8]) -> Result<Vec<v1::Root>, PkiError> {
         let founding = RootId::of(self.ca.borrow().founding.certificate_der())?;
         let roots = dsi_pki::split(roots_der)?;

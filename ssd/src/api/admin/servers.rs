@@ -1,7 +1,5 @@
 //! Creates join tokens for servers, and lists and removes servers.
 
-use std::time::Duration;
-
 use dsi_api::v1;
 use dsi_enrolment::token::TokenSecret;
 use sha2::{Digest as _, Sha256};
@@ -27,34 +25,6 @@ impl AdminService {
         let request = request.into_inner();
         let act = act.with_argument("name", &request.name);
         let ttl = life_of_token(request.ttl_seconds, MAX_SERVER_TTL)?;
-        let made = self.server_token(administrator, act, request, ttl).await?;
-        Ok(Response::new(made))
-    }
-
-    pub(super) fn handle_list_servers(&self) -> Result<Response<v1::ListServersResponse>, Status> {
-        let servers = self.server_list();
-        Ok(Response::new(v1::ListServersResponse { servers }))
-    }
-
-    pub(super) async fn handle_remove_server(
-        &self,
-        request: Request<v1::RemoveServerRequest>,
-    ) -> Result<Response<v1::RemoveServerResponse>, Status> {
-        let (administrator, act) = AdminAction::of(&request)?;
-        let name = request.into_inner().name;
-        let act = act.with_argument("name", &name);
-        self.unregister_server(administrator, act, name).await?;
-        Ok(Response::new(v1::RemoveServerResponse {}))
-    }
-
-    /// Creates a join token for a server or an arbiter.
-    async fn server_token(
-        &self,
-        administrator: String,
-        act: AdminAction,
-        request: v1::CreateServerTokenRequest,
-        ttl: Duration,
-    ) -> Result<v1::CreateServerTokenResponse, Status> {
         let name = request.name;
         dsi_pki::check_name(&name).map_err(invalid)?;
         let store = &self.context.store;
@@ -80,16 +50,15 @@ impl AdminService {
         });
         store.propose(act.command(command), None).await?;
         tracing::info!(administrator, server = name, "server token created");
-        Ok(v1::CreateServerTokenResponse {
+        Ok(Response::new(v1::CreateServerTokenResponse {
             token: secret.to_text().to_string(),
             expires_unix_ms,
             ca_der: self.ca.borrow().credentials.roots_der.clone(),
             arbiter: request.arbiter,
-        })
+        }))
     }
 
-    /// Lists the servers and their status in their API form.
-    fn server_list(&self) -> Vec<v1::ServerInfo> {
+    pub(super) fn handle_list_servers(&self) -> Result<Response<v1::ListServersResponse>, Status> {
         let servers = self.context.store.servers().into_iter();
         let info = |status: ServerStatus| v1::ServerInfo {
             name: status.server.name,
@@ -101,16 +70,17 @@ impl AdminService {
             empty: status.empty,
             arbiter: status.server.arbiter,
         };
-        servers.map(info).collect()
+        let servers = servers.map(info).collect();
+        Ok(Response::new(v1::ListServersResponse { servers }))
     }
 
-    /// Removes a server or an arbiter from the cluster.
-    async fn unregister_server(
+    pub(super) async fn handle_remove_server(
         &self,
-        administrator: String,
-        act: AdminAction,
-        name: String,
-    ) -> Result<(), Status> {
+        request: Request<v1::RemoveServerRequest>,
+    ) -> Result<Response<v1::RemoveServerResponse>, Status> {
+        let (administrator, act) = AdminAction::of(&request)?;
+        let name = request.into_inner().name;
+        let act = act.with_argument("name", &name);
         let store = &self.context.store;
         let servers = store.servers();
         let is_it = |status: &&ServerStatus| status.server.name == name;
@@ -140,6 +110,6 @@ impl AdminService {
                 )));
             }
         }
-        Ok(())
+        Ok(Response::new(v1::RemoveServerResponse {}))
     }
 }

@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 use super::progress::{ResponseStream, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
+use crate::api::status::unexpected;
 use crate::context::Context;
 use crate::state::{Command, Outcome, SnId};
 
@@ -47,9 +48,7 @@ impl AdminService {
         let changes = self.context.managers.changes();
         let outcome = self.context.store.propose(command, None).await?;
         let Outcome::SignersChanged { version } = outcome else {
-            return Err(Status::internal(format!(
-                "unexpected result from the store: {outcome:?}"
-            )));
+            return Err(unexpected(&outcome));
         };
         tracing::info!(administrator, version, "policy signers changed");
         Ok(self.follow("the signer change", |context, answers| {

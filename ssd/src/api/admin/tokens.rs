@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::join_requirements;
+use crate::api::status::unexpected;
 use crate::state::{Command, Outcome};
 
 /// The default lifetime of a token.
@@ -86,9 +87,7 @@ impl AdminService {
                     takes_demands: true,
                 }))
             }
-            other => Err(Status::internal(format!(
-                "unexpected result from the store: {other:?}"
-            ))),
+            other => Err(unexpected(&other)),
         }
     }
 }
