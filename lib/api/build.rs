@@ -19,6 +19,9 @@ const FILES: [&str; 14] = [
     "spiffe/workload.proto",
 ];
 
+const SERDE: &str = "#[derive(serde::Serialize, serde::Deserialize)]";
+const UNLESS_EMPTY: &str = r#"#[serde(default, skip_serializing_if = "String::is_empty")]"#;
+const UNLESS_NONE: &str = r#"#[serde(default, skip_serializing_if = "Option::is_none")]"#;
 const STORED: &str =
     "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, deny_unknown_fields)]";
 
@@ -39,17 +42,24 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .codec_path("crate::codec::SmallBuffers")
         // Servers store `SignerChange` unchanged, so it needs serde.
-        .type_attribute(
-            "dsi.v1.SignerChange",
-            "#[derive(serde::Serialize, serde::Deserialize)]",
+        .type_attribute("dsi.v1.SignerChange", SERDE)
+        // A line of `audit.jsonl`. Those of earlier releases may lack `phase`.
+        .type_attribute("dsi.v1.AuditEvent", SERDE)
+        .field_attribute(
+            ".dsi.v1.AuditEvent.node_name",
+            r#"#[serde(rename = "node")]"#,
         )
+        .field_attribute(".dsi.v1.AuditEvent.phase", "#[serde(default)]")
+        .field_attribute(".dsi.v1.AuditEvent.path", UNLESS_EMPTY)
+        .field_attribute(".dsi.v1.AuditEvent.source_process", UNLESS_NONE)
+        .field_attribute(".dsi.v1.AuditEvent.target_process", UNLESS_NONE)
+        .type_attribute("dsi.v1.ProcessContext", SERDE)
+        .field_attribute(".dsi.v1.ProcessContext.command", "#[serde(skip)]")
+        .field_attribute(".dsi.v1.ProcessContext.container", UNLESS_NONE)
         // `ssd check` prints these for `dsictl doctor`.
         .type_attribute("dsi.v1.Concern", STORED)
         // `Container` is written to the audit file and to JSON output, under its field names.
-        .type_attribute(
-            "dsi.v1.Container",
-            "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]",
-        )
+        .type_attribute("dsi.v1.Container", format!("{SERDE} #[serde(default)]"))
         // Servers store these unchanged, and a provider's file has their field names.
         .type_attribute("dsi.v1.CloudIdentity", STORED)
         .type_attribute("dsi.v1.Provider", format!("#[derive(Eq)] {STORED}"))

@@ -10,7 +10,6 @@ use dsi_api::v1::AuditEvent;
 use tokio::sync::{mpsc, oneshot};
 
 use super::lines;
-use super::record::EventRecord;
 use crate::metrics::Metrics;
 
 /// The audit file, in the server's directory.
@@ -93,7 +92,7 @@ impl Writer {
     fn append(&self, jobs: &[Job]) -> io::Result<()> {
         let mut text = Vec::new();
         for event in jobs.iter().flat_map(|job| &job.events) {
-            serde_json::to_writer(&mut text, &EventRecord::from(event))?;
+            serde_json::to_writer(&mut text, event)?;
             text.push(b'\n');
         }
         if text.is_empty() {

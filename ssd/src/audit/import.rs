@@ -13,7 +13,6 @@ use dsi_api::v1::AuditEvent;
 use dsi_storage::files;
 
 use super::file::{CURRENT, ROTATED};
-use super::record::EventRecord;
 use crate::history::{History, IMPORTED};
 
 /// The number of events that are imported in one commit.
@@ -65,8 +64,8 @@ impl AuditFiles {
             file.rewind()?;
             for line in file.take(*length).split(b'\n') {
                 // Skip a partial line, which a killed server has left.
-                if let Ok(event) = serde_json::from_slice::<EventRecord<'_>>(&line?)
-                    && !visit(event.into())?
+                if let Ok(event) = serde_json::from_slice::<AuditEvent>(&line?)
+                    && !visit(event)?
                 {
                     return Ok(());
                 }

@@ -15,7 +15,6 @@ mod import_tests;
 pub(crate) mod lines;
 mod log;
 mod owners;
-mod record;
 mod report;
 mod sanitize;
 #[cfg(test)]

@@ -11,7 +11,6 @@ use dsi_engine::Reason;
 use tokio::sync::mpsc;
 
 use super::log::{MAX_READERS, READER_QUEUE};
-use super::record::EventRecord;
 use super::sanitize::{MAX_TEXT, sanitize_text};
 use super::{Audit, AuditLimits};
 use crate::metrics::Metrics;
@@ -287,10 +286,14 @@ fn event_round_trips_through_a_line_of_the_file() {
         }),
         target_process: None,
     };
-    let line = serde_json::to_vec(&EventRecord::from(&event)).unwrap();
-    let read: AuditEvent = serde_json::from_slice::<EventRecord<'_>>(&line)
-        .unwrap()
-        .into();
+    let line = serde_json::to_string(&event).unwrap();
+    let keys = ["id", "node", "node_snid", "time_unix_ns"];
+    let places = keys.map(|key| line.find(&format!("\"{key}\":")).expect(key));
+    assert!(places.is_sorted(), "{line}");
+    for absent in ["command", "container", "target_process"] {
+        assert!(!line.contains(&format!("\"{absent}\":")), "{line}");
+    }
+    let read: AuditEvent = serde_json::from_str(&line).unwrap();
     assert_eq!(read, event);
 }
 
