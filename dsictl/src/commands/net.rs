@@ -32,7 +32,7 @@ pub enum NetCommand {
     Show,
     /// Change the transport between nodes, the label's IPv4 option number, or the UDP ports
     ///
-    /// The `wireguard` transport and a new option number are refused while a node is too old for them or offline.
+    /// The `wireguard` transport and a new option number are refused while a node is offline.
     /// The `direct` transport is refused while a path needs the tunnel or has failed.
     #[command(
         after_help = "Examples:\n  dsictl net set --transport wireguard\n  dsictl net set --label-option 222\n  dsictl net set --tunnel-port 51900 --probe-port 51902"

@@ -311,7 +311,7 @@ fn administrator_edits_addresses_and_the_map_entry_has_at_most_eight() {
 }
 
 #[test]
-fn settings_reach_managers_and_are_refused_for_old_or_offline_nodes() {
+fn settings_reach_managers_and_are_refused_for_offline_nodes() {
     let world = World::start();
     let munster = world.join_at("munster", &["192.0.2.1"], NEW);
     let settings = |transport: v1::Transport, label_option, tunnel_port| {
@@ -324,26 +324,13 @@ fn settings_reach_managers_and_are_refused_for_old_or_offline_nodes() {
         munster.await_map(&world, |map| map.network == Some(expected));
     };
     settings(v1::Transport::Auto, 158, 7434);
-    let colby = world.join_at("colby", &["192.0.2.2"], 6);
-    fails(
-        &world,
-        "net set --transport wireguard",
-        1,
-        "too old for the new settings: colby",
-    );
-    fails(
-        &world,
-        "net set --label-option 222 --force",
-        1,
-        "too old for the new settings: colby",
-    );
+    let colby = world.join_at("colby", &["192.0.2.2"], NEW);
     fails(&world, "net set --label-option 7", 1, "153 to 255");
     fails(&world, "net set --tunnel-port 7435", 1, "must differ");
     fails(&world, "net set --force", 2, "--transport");
     run(&world, "net set --transport direct --tunnel-port 51900").ends(0);
     settings(v1::Transport::Direct, 158, 51900);
     run(&world, "net set --transport wireguard --force").ends(0);
-    status_says(&world, "colby: TUNNEL ERROR: the node is too old");
     drop(colby);
     status_says(&world, "1 of 2 connected");
     fails(&world, "net set --label-option 222", 1, "offline: colby");
@@ -438,7 +425,7 @@ fn tunnel_keys_are_in_the_map_until_a_quarantine() {
 fn check_prints_each_path_and_fails_if_one_has_failed() {
     let world = World::start();
     let [munster, colby] = pair(&world);
-    let _old = world.join_at("cork", &["192.0.2.3"], 6);
+    let _silent = world.join_at("cork", &["192.0.2.3"], NEW);
     let path = |snid, state: v1::PathState, reason: &str| v1::Path {
         snid,
         state: state.into(),

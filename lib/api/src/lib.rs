@@ -19,8 +19,6 @@ mod roots;
 mod scan;
 pub mod zones;
 
-pub use dsi_netlink::UNREPORTED_IMAGE_FORMAT;
-
 /// The gRPC messages and services, as generated from `proto/dsi/v1/*.proto`.
 #[expect(
     missing_docs,

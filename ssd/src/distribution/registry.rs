@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_api::{MAX_UNCONFINED_UNITS, UNREPORTED_IMAGE_FORMAT, v1};
+use dsi_api::{MAX_UNCONFINED_UNITS, v1};
 use dsi_engine::image::FORMAT;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
@@ -201,7 +201,7 @@ impl ManagerRegistry {
             }
             live.last_seen_unix_ms = now_unix_ms;
             live.report = hello.into();
-            live.image_format = hello.image_format.max(UNREPORTED_IMAGE_FORMAT);
+            live.image_format = hello.image_format;
             live.scan = None;
             let connected = self.metrics.managers.get();
             if let Some(Returning { most, .. }) = &mut shared.returning

@@ -24,6 +24,9 @@ use crate::store::{NewFiles, PolicyFiles, ProposeError};
 /// The maximum length of a policy's comment, in bytes.
 const MAX_COMMENT: usize = 4096;
 
+/// The newest policy image version of [`dsi_api::PREVIOUS_RELEASE`], which every node reads.
+const PREVIOUS_IMAGE_FORMAT: u32 = 11;
+
 /// A policy as it arrives in a request: whole, or as a delta.
 enum RequestPolicy {
     Whole(v1::PolicyBundle),
@@ -316,7 +319,7 @@ impl AdminService {
         force: bool,
     ) -> Result<(), Status> {
         let format = accepted.image_format();
-        if format <= dsi_api::UNREPORTED_IMAGE_FORMAT {
+        if format <= PREVIOUS_IMAGE_FORMAT {
             return Ok(());
         }
         let version = self.context.store.state().newest_policy();

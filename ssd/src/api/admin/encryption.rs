@@ -86,8 +86,7 @@ impl AdminService {
         }
         if is_first && !force {
             let state = self.context.store.state();
-            let obstacles = [Obstacle::TooOld, Obstacle::Offline];
-            let checked = self.check_nodes(&state, &Default::default(), &obstacles);
+            let checked = self.check_nodes(&state, &Default::default(), &[Obstacle::Offline]);
             checked.map_err(|problems| refused(&problems))?;
         }
         // Otherwise the policy drops no plaintext that the active one lets pass.

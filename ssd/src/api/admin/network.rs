@@ -18,9 +18,6 @@ use crate::state::network::{
 };
 use crate::state::{Command, Node, Outcome, Rejection, SnId, State, format};
 
-/// Managers and modules that read this policy image version also support transports and other label options.
-const FORMAT_WITH_TRANSPORTS: u32 = 7;
-
 /// The maximum number of addresses or networks in one list of a request.
 const MAX_ENTRIES: usize = 1024;
 
@@ -30,7 +27,6 @@ const MAX_REFUSED: usize = 8;
 /// Why a change of the network settings or the policy could cut a node off.
 #[derive(Clone, Copy)]
 pub(super) enum Obstacle {
-    TooOld,
     NoTunnel,
     Offline,
     NeedsTunnel,
@@ -39,10 +35,6 @@ pub(super) enum Obstacle {
 impl Obstacle {
     fn problem_and_fix(self) -> (&'static str, &'static str) {
         match self {
-            Self::TooOld => (
-                "these nodes are too old for the new settings",
-                "upgrade their dsi and dsi-module packages and reboot them, or quarantine them",
-            ),
             Self::NoTunnel => (
                 "these nodes cannot set up the tunnel",
                 "`dsictl status` shows why, and --force continues without them",
@@ -218,12 +210,6 @@ impl AdminService {
         }))
     }
 
-    fn is_too_old(&self, node: &Node) -> bool {
-        let managers = &self.context.managers;
-        managers.is_connected(node.snid)
-            && managers.image_format(node.snid) < Some(FORMAT_WITH_TRANSPORTS)
-    }
-
     /// Refuses settings that would cut a node off, or leave its traffic outside the tunnel.
     fn check_support(&self, edit: &SettingsEdit, force: bool) -> Result<(), Status> {
         let transports = self.context.reports.transports();
@@ -234,9 +220,6 @@ impl AdminService {
         let switches_to = |transport| new.transport == transport && old.transport != transport;
         let new_tunnel = switches_to(Transport::Wireguard);
         let mut obstacles = Vec::new();
-        if new_option || new_tunnel && !force {
-            obstacles.push(Obstacle::TooOld);
-        }
         if new_tunnel && !force {
             obstacles.push(Obstacle::NoTunnel);
         }
@@ -260,7 +243,6 @@ impl AdminService {
         let has = |node: &Node, obstacle| {
             let report = transports.get(&node.snid);
             match obstacle {
-                Obstacle::TooOld => self.is_too_old(node),
                 Obstacle::NoTunnel => report.is_some_and(|it| !it.error.is_empty()),
                 Obstacle::Offline => !self.context.managers.is_connected(node.snid),
                 Obstacle::NeedsTunnel => report.is_some_and(has_indirect_path),
@@ -282,11 +264,9 @@ impl AdminService {
 
     /// The nodes whose addresses, tunnel or paths need an administrator's attention.
     pub(super) fn node_networks(&self, state: &State) -> Vec<v1::NodeNetworkStatus> {
-        let Some(Network { settings, .. }) = state.network() else {
+        if state.network().is_none() {
             return Vec::new();
-        };
-        let needs_new_nodes = settings.transport == Transport::Wireguard
-            || settings.label_option != Settings::LABEL_OPTION;
+        }
         let mut transports = self.context.reports.transports();
         let status = |node: &Node| {
             let mut transport = transports.remove(&node.snid);
@@ -294,11 +274,6 @@ impl AdminService {
                 && let Some(error) = key_error(state, node, report.tunnel.take())
             {
                 report.error = error;
-            }
-            if needs_new_nodes && self.is_too_old(node) {
-                "the node is too old for the cluster's transport or label option; upgrade its dsi and dsi-module \
-                 packages and reboot it"
-                    .clone_into(&mut transport.get_or_insert_default().error);
             }
             let is_notable = transport.as_ref().is_some_and(|report| {
                 report.failed > 0 || !report.paths.is_empty() || !report.error.is_empty()
