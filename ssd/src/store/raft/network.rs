@@ -172,12 +172,18 @@ impl Network {
     }
 
     /// Records the newest store format that a server announces in its response, and whether it wants a snapshot. Fails
-    /// if the server is older than the previous release, so that it counts as offline.
-    pub(crate) fn note(&self, id: ServerId, answer: &AppendResponse) -> Result<(), CallError> {
+    /// if the server is older than the previous release, so that it counts as offline. An arbiter reads no entry, so it
+    /// may run any release.
+    pub(crate) fn note(
+        &self,
+        id: ServerId,
+        is_arbiter: bool,
+        answer: &AppendResponse,
+    ) -> Result<(), CallError> {
         let mut contacts = self.0.lock();
         let contact = contacts.servers.entry(id).or_default();
         let former = contact.format.replace(answer.format);
-        if answer.format < format::PREVIOUS {
+        if answer.format < format::PREVIOUS && !is_arbiter {
             if former != contact.format {
                 let name = contact.channel.as_ref().map(|(server, _)| &server.name);
                 tracing::error!(server = name, "{}", CallError::TooOld);
@@ -309,7 +315,8 @@ impl Peer {
             entries: request.entries.iter().map(wire::entry_to_wire).collect(),
         };
         let answer = self.client()?.append(request).await?.into_inner();
-        self.network.note(self.id, &answer)?;
+        let is_arbiter = self.member.as_ref().is_some_and(|server| server.arbiter);
+        self.network.note(self.id, is_arbiter, &answer)?;
         use append_response::Outcome;
         let outcome = answer.outcome.ok_or(WireError::Missing("outcome"))?;
         let outcome = match outcome {

@@ -96,7 +96,7 @@ async fn command_is_refused_until_every_server_supports_its_format() {
     assert_eq!(store.usable_format(), PREVIOUS, "the server is offline");
     let remove = Command::RemoveAndBlockNode { name: "a".into() };
     for (format, is_taken) in [(PREVIOUS, false), (NEWEST + 1, true)] {
-        store.network.note(2, &announcing(format)).unwrap();
+        store.network.note(2, false, &announcing(format)).unwrap();
         store.network.heard(2);
         assert_eq!(store.format_in_use(), BASE);
         let logged = store.disk.log_state().unwrap();
@@ -129,12 +129,13 @@ fn only_a_follower_older_than_the_previous_release_is_refused() {
     // The formats that the first three releases announce.
     for format in [0, 7, 8] {
         let error = network
-            .note(2, &announcing(format))
+            .note(2, false, &announcing(format))
             .unwrap_err()
             .to_string();
         assert!(error.contains("to release 1.1.0 first"), "{error}");
+        network.note(3, true, &announcing(format)).unwrap();
     }
-    network.note(2, &announcing(9)).unwrap();
+    network.note(2, false, &announcing(9)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
