@@ -99,10 +99,9 @@ struct Local {
 }
 
 impl Pods {
-    /// Whether the last scan has found a kubelet; `None` before the first scan.
-    pub(crate) fn found_kubelet(&self) -> Option<bool> {
-        let local = self.local.borrow();
-        local.scanned.map(|_| local.found.has_kubelet)
+    /// Whether the last scan has found a kubelet.
+    pub(crate) fn found_kubelet(&self) -> bool {
+        self.local.borrow().found.has_kubelet
     }
 
     /// Takes the result of a scan. `mapped` are the node's networks in the map.

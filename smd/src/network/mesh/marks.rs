@@ -16,6 +16,8 @@ use crate::network::nft::Table;
 
 /// The kernel module of nftables' IPv6 route lookups.
 const FIB_MODULE: &str = "/sys/module/nft_fib_ipv6";
+/// The conntrack label of a flow that kube-proxy has sent into the tunnel. Other software routes by the conntrack mark.
+const LABEL: u8 = 105;
 const POLL: Duration = Duration::from_secs(5);
 
 /// A table, which only the nodes with that software get.
@@ -51,7 +53,7 @@ pub(super) const FIREWALLD: Marks = Marks {
 };
 
 /// kube-proxy marks only the first packet of a flow, and MASQUERADE ends a flow whose later packets leave by another
-/// device. So this records the mark of a flow that has entered the tunnel, and repeats it before each packet is routed.
+/// device. So this labels a marked flow that enters the tunnel, and repeats the mark before each packet is routed.
 pub(super) const KUBE_PROXY: Marks = Marks {
     name: "inet dsi-kube-proxy",
     marker: "kube-proxy",
@@ -61,11 +63,11 @@ pub(super) const KUBE_PROXY: Marks = Marks {
         format!(
             "chain record-mark {{\n\
              type filter hook forward priority filter + 5; policy accept;\n\
-             meta mark & {bit} != 0 oifname \"{DEVICE}\" ct mark set ct mark | {bit}\n\
+             meta mark & {bit} != 0 oifname \"{DEVICE}\" ct label set {LABEL}\n\
              }}\n\
              chain repeat-mark {{\n\
              type filter hook prerouting priority filter + 20; policy accept;\n\
-             ct mark & {bit} != 0 ct direction original meta mark set meta mark | {bit}\n\
+             ct label {LABEL} ct direction original meta mark set meta mark | {bit}\n\
              }}\n"
         )
     },
@@ -82,23 +84,23 @@ impl Marks {
         Table::new("nft", self.name, runtime.map(|it| it.join(self.marker)))
     }
 
-    /// Keeps the table while the node has a tunnel device and needs the table. `None` means that one of the two is not
-    /// known yet. The table stays when this future is dropped.
+    /// Loads the table when it is needed, and removes it with the tunnel device; `None` means that it is not known yet
+    /// whether there is one. The table stays when this future is dropped.
     pub(super) async fn keep(
         &self,
         mut has_device: watch::Receiver<Option<bool>>,
         runtime: Option<&Path>,
-        is_needed: impl Fn() -> Option<bool>,
+        is_needed: impl Fn() -> bool,
     ) -> Infallible {
         let mut table = self.table(runtime);
         let definition = format!("table {} {{\n{}}}\n", self.name, (self.chains)());
         let mut reported = None;
         loop {
-            let wanted = has_device.borrow_and_update().zip(is_needed());
+            let wanted = *has_device.borrow_and_update();
             let result = match wanted {
-                Some((true, true)) => table.ensure(&definition).await,
-                Some(_) => table.remove().await,
-                None => Ok(()),
+                Some(true) if is_needed() => table.ensure(&definition).await,
+                Some(false) => table.remove().await,
+                _ => Ok(()),
             };
             let error = result.err().map(|error| error.to_string());
             if let Some(error) = error.as_ref().filter(|_| error != reported) {

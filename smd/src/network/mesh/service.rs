@@ -61,9 +61,8 @@ impl Mesh {
         let (has_device, receiver) = watch::channel(None);
         let runtime = self.runtime.clone();
         let pods = self.pods.clone();
-        let firewalld = marks::FIREWALLD.keep(receiver.clone(), runtime.as_deref(), || {
-            Some(marks::has_ipv6_filter())
-        });
+        let firewalld =
+            marks::FIREWALLD.keep(receiver.clone(), runtime.as_deref(), marks::has_ipv6_filter);
         let kube_proxy =
             marks::KUBE_PROXY.keep(receiver, runtime.as_deref(), || pods.found_kubelet());
         tokio::select! {
