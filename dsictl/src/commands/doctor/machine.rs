@@ -4,6 +4,7 @@
 use std::{
     fs, io,
     net::{SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -219,9 +220,10 @@ pub fn check_server(directory: &Path, servers: &[ServerAddress], found: &mut Fin
         return;
     }
     let (concerns, configuration_error) = ask_ssd(directory).unwrap_or_else(|error| {
-        found.skip(
+        found.about("this server").problem(
             "server-files",
             format!("`ssd` could not check its files: {error}"),
+            "install ssd and dsictl of the same release",
         );
         Default::default()
     });
@@ -249,21 +251,24 @@ pub fn check_server(directory: &Path, servers: &[ServerAddress], found: &mut Fin
 
 /// Runs `ssd check`, and returns the concerns about the server's disk and certificate, and the error in its configuration.
 fn ask_ssd(directory: &Path) -> io::Result<(Vec<Concern>, Option<String>)> {
-    // An unprivileged user's PATH lacks /usr/sbin.
-    let places = [
-        std::env::current_exe()?.with_file_name("ssd"),
-        PathBuf::from("/usr/sbin/ssd"),
-    ];
-    let program = places
-        .into_iter()
-        .find(|path| path.is_file())
-        .unwrap_or_else(|| "ssd".into());
+    let own = std::env::current_exe()?;
+    let owner = own.metadata()?.uid();
+    // Another user may have put a file beside this program. An unprivileged user's PATH lacks /usr/sbin.
+    let is_trusted = |path: &PathBuf| {
+        let link = path.symlink_metadata();
+        link.is_ok_and(|file| [0, owner].contains(&file.uid()))
+    };
+    let places = [own.with_file_name("ssd"), PathBuf::from("/usr/sbin/ssd")];
+    let program = places.into_iter().find(is_trusted);
+    let program = program.unwrap_or_else(|| "ssd".into());
     let output = Command::new(program)
         .args(["check", "--dir"])
         .arg(directory)
         .output()?;
     if !output.status.success() {
-        return Err(io::Error::other(output.status.to_string()));
+        let message = String::from_utf8_lossy(&output.stderr);
+        let message = message.lines().next().unwrap_or_default();
+        return Err(io::Error::other(format!("{}: {message}", output.status)));
     }
     Ok(serde_json::from_slice(&output.stdout)?)
 }
