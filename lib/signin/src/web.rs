@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{env, io};
 
 use http_body_util::LengthLimitError;
-use hyper::header::{ACCEPT, CONTENT_LENGTH, HOST, HeaderValue, USER_AGENT};
+use hyper::header::{ACCEPT, CONTENT_LENGTH, HOST, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
 use hyper::http::request::Builder;
 use hyper::{Method, Uri};
 pub use hyper::{Request, Response};
@@ -39,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest reply, in bytes.
 const MAX_REPLY: usize = 256 << 10;
 
-/// The first of these that is set names the proxy for all requests.
+/// The first of these that names an HTTP proxy, in upper or lower case, applies to all requests.
 const PROXY_VARIABLES: [&str; 3] = ["ALL_PROXY", "HTTPS_PROXY", "HTTP_PROXY"];
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -62,14 +62,26 @@ pub struct Web {
 impl Web {
     /// Uses the proxy in `HTTPS_PROXY` or a similar variable, except for the hosts in `NO_PROXY`.
     pub fn from_environment() -> Self {
-        let variable = |name: &str| {
-            let value = env::var(name).or_else(|_| env::var(name.to_lowercase()));
-            value.ok().filter(|value| !value.is_empty())
-        };
-        let proxy = PROXY_VARIABLES.into_iter().find_map(variable);
+        Self::from_variables(|name| env::var(name).ok())
+    }
+
+    fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
+        let values = |name: &str| [variable(name), variable(&name.to_lowercase())];
+        let exempt = values("NO_PROXY").into_iter().flatten();
         // The matcher writes `*.example.com` without the star.
-        let exempt = variable("NO_PROXY").unwrap_or_default().replace("*.", ".");
-        let matcher = proxy.map(|proxy| Matcher::builder().all(proxy).no(exempt).build_lossy());
+        let exempt = Vec::from_iter(exempt).join(",").replace("*.", ".");
+        let matcher = PROXY_VARIABLES
+            .into_iter()
+            .flat_map(values)
+            .flatten()
+            .filter(|proxy| !proxy.is_empty() && !proxy.starts_with("socks"))
+            .find_map(|proxy| {
+                Matcher::builder()
+                    .all(proxy)
+                    .no(&exempt)
+                    .build_strict()
+                    .ok()
+            });
         Self {
             proxy: matcher.map(Arc::new),
             ..Self::default()
@@ -133,23 +145,30 @@ impl Web {
     }
 
     async fn round_trip(&self, request: Request<Vec<u8>>) -> io::Result<Response<Vec<u8>>> {
-        let stream = self.connect(request.uri()).await?;
-        let request = for_origin(request).map_err(io::Error::other)?;
+        let uri = request.uri().clone();
+        let mut request = for_origin(request).map_err(io::Error::other)?;
+        let stream = match self.proxy.as_ref().and_then(|proxy| proxy.intercept(&uri)) {
+            None => self.connect_directly(&uri).await?,
+            // Proxies usually refuse a tunnel to port 80, and forward the request instead.
+            Some(proxy) if uri.scheme_str() == Some("http") => {
+                *request.uri_mut() = uri;
+                if let Some(credentials) = proxy.basic_auth() {
+                    let headers = request.headers_mut();
+                    headers.insert(PROXY_AUTHORIZATION, credentials.clone());
+                }
+                self.connect_directly(proxy.uri()).await?
+            }
+            Some(proxy) => {
+                let stream = self.tunnel(&proxy, uri.clone()).await?;
+                self.secure(&uri, stream).await?
+            }
+        };
         let reply = dsi_transport::http::exchange(stream, request.map(Into::into), MAX_REPLY).await;
         let (head, body) = reply.map_err(io::Error::other)?.into_parts();
         Ok(Response::from_parts(
             head,
             body.map_err(io::Error::other)?.into(),
         ))
-    }
-
-    /// Connects to a URL's host, through the proxy if that applies to it.
-    async fn connect(&self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
-        let Some(proxy) = self.proxy.as_ref().and_then(|proxy| proxy.intercept(uri)) else {
-            return self.connect_directly(uri).await;
-        };
-        let stream = self.tunnel(&proxy, uri.clone()).await?;
-        self.secure(uri, stream).await
     }
 
     /// Has a proxy connect to a URL's host. The future is boxed, because its callers could not otherwise be spawned.
@@ -305,6 +324,49 @@ fn place(uri: &Uri) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn first_usable_variable_names_the_proxy() {
+        let proxy_for = |url: &str, variables: &[(&str, &str)]| {
+            let web = Web::from_variables(|name| {
+                let found = variables.iter().find(|(key, _)| *key == name);
+                found.map(|(_, value)| (*value).to_owned())
+            });
+            let proxy = web.proxy?.intercept(&url.parse().unwrap())?;
+            proxy.uri().host().map(str::to_owned)
+        };
+        let good = ("https_proxy", "http://good:3128");
+        for unusable in ["", "socks5://other:1080", "http://not valid"] {
+            let variables = [("ALL_PROXY", unusable), ("HTTPS_PROXY", unusable), good];
+            assert_eq!(proxy_for("https://a.test", &variables).unwrap(), "good");
+        }
+        let exempt = [good, ("no_proxy", "*.test")];
+        assert_eq!(proxy_for("https://a.test", &exempt), None);
+        assert_eq!(proxy_for("https://a.example", &exempt).unwrap(), "good");
+    }
+
+    #[tokio::test]
+    async fn proxy_forwards_plain_http_without_a_tunnel() {
+        use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://user:secret@{}", listener.local_addr().unwrap());
+        let proxy = async {
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                assert_ne!(stream.read_line(&mut head).await.unwrap(), 0);
+            }
+            let reply = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
+            stream.write_all(reply).await.unwrap();
+            head
+        };
+        let web = Web::through(&url).unwrap();
+        let (head, body) = tokio::join!(proxy, web.fetch(Request::get("http://ca.test/a.crt")));
+        assert!(head.starts_with("GET http://ca.test/a.crt "), "{head}");
+        assert!(head.contains("proxy-authorization: Basic "), "{head}");
+        assert_eq!(body.unwrap(), b"ok");
+    }
 
     #[test]
     fn server_gets_the_path_the_host_and_the_length() {
