@@ -56,6 +56,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .type_attribute("dsi.v1.ProcessContext", SERDE)
         .field_attribute(".dsi.v1.ProcessContext.command", "#[serde(skip)]")
         .field_attribute(".dsi.v1.ProcessContext.container", UNLESS_NONE)
+        // `dsictl` prints it as JSON.
+        .type_attribute("dsi.v1.NodeAddress", SERDE)
+        .field_attribute(".dsi.v1.NodeAddress.reason", UNLESS_EMPTY)
         // `ssd check` prints these for `dsictl doctor`.
         .type_attribute("dsi.v1.Concern", STORED)
         // `Container` is written to the audit file and to JSON output, under its field names.

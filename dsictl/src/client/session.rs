@@ -156,6 +156,18 @@ impl Session {
         })
     }
 
+    /// Sends one request to the leader, and returns its response. `action` names the request in an error.
+    pub fn call<R>(
+        &self,
+        action: &'static str,
+        request: impl AsyncFnOnce(Client) -> Result<Response<R>, Status>,
+    ) -> Result<R, Failure> {
+        self.with_leader(async |client| {
+            let answer = request(client).await;
+            Ok(answer.map_err(Failure::server(action))?.into_inner())
+        })
+    }
+
     fn channel(&self) -> Connection {
         let channel = self.channel.borrow().clone();
         channel.expect("clients are only created inside `Session::with_leader`")

@@ -148,11 +148,8 @@ fn add(arguments: &AdminAdd, profile: &Path, output: &Output) -> Result<(), Fail
         roles: names(&arguments.roles),
         ttl_seconds: ttl_seconds(arguments.ttl),
     };
-    let answer = session.with_leader(async |mut client| {
-        let answer = client.create_administrator_token(request).await;
-        Ok(answer
-            .map_err(Failure::server("creating the token"))?
-            .into_inner())
+    let answer = session.call("creating the token", async |mut client| {
+        client.create_administrator_token(request).await
     })?;
     let made = IssuedToken {
         secret: answer.token,
@@ -315,16 +312,13 @@ impl Report for Administrators {
 
 /// `dsictl admin ls`
 fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
-    let administrators = Session::open(profile)?.with_leader(async |mut client| {
-        let answer = client
-            .list_administrators(v1::ListAdministratorsRequest {})
-            .await;
-        Ok(answer
-            .map_err(Failure::server("listing the administrators"))?
-            .into_inner()
-            .administrators)
-    })?;
-    let administrators = administrators.into_iter().map(|one| Administrator {
+    let answer =
+        Session::open(profile)?.call("listing the administrators", async |mut client| {
+            client
+                .list_administrators(v1::ListAdministratorsRequest {})
+                .await
+        })?;
+    let administrators = answer.administrators.into_iter().map(|one| Administrator {
         name: one.name,
         roles: one.roles,
         since: moment_ms(one.since_unix_ms),
@@ -362,10 +356,8 @@ fn set(arguments: &AdminSet, profile: &Path, output: &Output) -> Result<(), Fail
         name: name.clone(),
         roles: roles.clone(),
     };
-    Session::open(profile)?.with_leader(async |mut client| {
-        let answer = client.set_roles(request).await;
-        answer.map_err(Failure::server("changing the roles"))?;
-        Ok(())
+    Session::open(profile)?.call("changing the roles", async |mut client| {
+        client.set_roles(request).await
     })?;
     output.report(&Changed { name, roles })
 }
@@ -374,10 +366,8 @@ fn set(arguments: &AdminSet, profile: &Path, output: &Output) -> Result<(), Fail
 fn remove(arguments: &AdminRemove, profile: &Path, output: &Output) -> Result<(), Failure> {
     let name = arguments.name.clone();
     let request = v1::RemoveAdministratorRequest { name: name.clone() };
-    Session::open(profile)?.with_leader(async |mut client| {
-        let answer = client.remove_administrator(request).await;
-        answer.map_err(Failure::server("removing the administrator"))?;
-        Ok(())
+    Session::open(profile)?.call("removing the administrator", async |mut client| {
+        client.remove_administrator(request).await
     })?;
     output.report(&Changed {
         name,

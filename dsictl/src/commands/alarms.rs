@@ -288,11 +288,10 @@ fn submit(session: &Session, arguments: AlarmsSubmit, output: &Output) -> Result
         address: arguments.address.map_or(String::new(), |it| it.to_string()),
         ..v1::Alarm::default()
     };
-    let alarm = session.with_leader(async |_| {
-        let answer = session.alarms().submit_alarm(request).await;
-        answer.map_err(Failure::server("submitting the alarm"))
+    let alarm = session.call("submitting the alarm", async |_| {
+        session.alarms().submit_alarm(request).await
     })?;
     output.report(&Listed {
-        alarms: vec![alarm.into_inner().into()],
+        alarms: vec![alarm.into()],
     })
 }

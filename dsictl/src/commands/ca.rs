@@ -86,11 +86,8 @@ pub fn run(command: CaCommand, profile: &Path, output: &Output) -> Result<(), Fa
             let request = v1::AddRootRequest {
                 root_der: input::certificates(&file)?,
             };
-            Session::open(profile)?.with_leader(async |mut client| {
-                client
-                    .add_root(request)
-                    .await
-                    .map_err(Failure::server("adding the root"))
+            Session::open(profile)?.call("adding the root", async |mut client| {
+                client.add_root(request).await
             })?;
             output.note(
                 "earlier pool tokens and files from `dsictl cluster describe` lack this root; replace them before the \
@@ -103,11 +100,10 @@ pub fn run(command: CaCommand, profile: &Path, output: &Output) -> Result<(), Fa
         CaCommand::Retire { id, force } => {
             // Opening a session renews the administrator's own certificate as a side effect.
             Session::open(profile)?.with_leader(async |_| Ok(()))?;
-            Session::open(profile)?.with_leader(async |mut client| {
-                let answer = client
+            Session::open(profile)?.call("retiring the root", async |mut client| {
+                client
                     .retire_root(v1::RetireRootRequest { id, force })
-                    .await;
-                answer.map_err(Failure::server("retiring the root"))
+                    .await
             })?;
             output.note(
                 "run `dsictl server backup` now: restoring an earlier backup would bring back the retired root",
@@ -214,17 +210,10 @@ impl Report for Roots {
 }
 
 fn list(profile: &Path) -> Result<Roots, Failure> {
-    let answer = Session::open(profile)?.with_leader(async |mut client| {
-        client
-            .list_roots(v1::ListRootsRequest {})
-            .await
-            .map_err(Failure::server("listing the roots"))
+    let answer = Session::open(profile)?.call("listing the roots", async |mut client| {
+        client.list_roots(v1::ListRootsRequest {}).await
     })?;
-    let roots = answer
-        .into_inner()
-        .roots
-        .into_iter()
-        .zip(["current", "next"]);
+    let roots = answer.roots.into_iter().zip(["current", "next"]);
     let roots = roots.map(|(root, slot)| Root {
         id: root.id,
         slot,

@@ -206,11 +206,9 @@ impl Report for Network {
 }
 
 fn show(session: &Session, output: &Output) -> Result<(), Failure> {
-    let answer = session.with_leader(async |mut client| {
-        let answer = client.get_network(v1::GetNetworkRequest {}).await;
-        answer.map_err(Failure::server("fetching the network settings"))
+    let network = session.call("fetching the network settings", async |mut client| {
+        client.get_network(v1::GetNetworkRequest {}).await
     })?;
-    let network = answer.into_inner();
     let floating = network.floating.into_iter().map(|it| Floating {
         address: it.address,
         node: Some(it.node).filter(|node| !node.is_empty()),

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::{
     client::session::{self, Session},
+    commands::shared::network::write_offline,
     failure::Failure,
     output::{self, Output, Report},
 };
@@ -82,14 +83,7 @@ impl Report for Set {
         let Self { phase, .. } = self;
         let (done, all) = (self.done.len(), self.done.len() + self.waiting.len());
         writeln!(out, "{done} of {all} connected nodes are in phase {phase}")?;
-        match self.away.as_slice() {
-            [] => Ok(()),
-            away => writeln!(
-                out,
-                "offline, will enter the phase after reconnecting: {}",
-                away.join(", ")
-            ),
-        }
+        write_offline(out, "will enter the phase", &self.away)
     }
 }
 

@@ -99,11 +99,8 @@ fn add(arguments: &AddServer, profile: &Path, output: &Output) -> Result<(), Fai
         ttl_seconds: ttl_seconds(arguments.ttl),
         arbiter: arguments.arbiter,
     };
-    let answer = session.with_leader(async |mut client| {
-        let answer = client.create_server_token(request).await;
-        Ok(answer
-            .map_err(Failure::server("creating the token"))?
-            .into_inner())
+    let answer = session.call("creating the token", async |mut client| {
+        client.create_server_token(request).await
     })?;
     let made = IssuedToken {
         secret: answer.token,
@@ -201,15 +198,11 @@ impl Report for Servers {
 
 /// `dsictl server ls`
 fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
-    let servers = Session::open(profile)?.with_leader(async |mut client| {
-        let answer = client.list_servers(v1::ListServersRequest {}).await;
-        Ok(answer
-            .map_err(Failure::server("listing the servers"))?
-            .into_inner()
-            .servers)
+    let answer = Session::open(profile)?.call("listing the servers", async |mut client| {
+        client.list_servers(v1::ListServersRequest {}).await
     })?;
     output.report(&Servers {
-        servers: servers.into_iter().map(Server::from).collect(),
+        servers: answer.servers.into_iter().map(Server::from).collect(),
     })
 }
 
@@ -228,10 +221,8 @@ impl Report for Removed {
 fn remove(arguments: &RemoveServer, profile: &Path, output: &Output) -> Result<(), Failure> {
     let name = arguments.name.clone();
     let request = v1::RemoveServerRequest { name: name.clone() };
-    Session::open(profile)?.with_leader(async |mut client| {
-        let answer = client.remove_server(request).await;
-        answer.map_err(Failure::server("removing the server"))?;
-        Ok(())
+    Session::open(profile)?.call("removing the server", async |mut client| {
+        client.remove_server(request).await
     })?;
     output.report(&Removed { name })?;
     output.note("stop `ssd` on that server and delete its directory, which contains the CA's key");

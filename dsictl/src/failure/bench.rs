@@ -9,7 +9,6 @@ use std::{
 
 /// Why there is no measurement.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BenchError {
     #[error("cannot listen on port {port}: {source}; choose another with --port")]
     Listen { port: u16, source: io::Error },

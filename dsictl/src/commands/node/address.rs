@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::{
     client::session::Session,
-    commands::shared::network::{Address, Wait, valid_prefix},
+    commands::shared::network::{Wait, valid_prefix},
     failure::Failure,
     output::{self, Output, Report},
 };
@@ -80,12 +80,12 @@ pub fn run(command: AddressCommand, profile: &Path, output: &Output) -> Result<(
 #[derive(Serialize)]
 struct Addresses {
     node: String,
-    addresses: Vec<Address>,
+    addresses: Vec<v1::NodeAddress>,
 }
 
 impl Report for Addresses {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let row = |it: &Address| {
+        let row = |it: &v1::NodeAddress| {
             let floating = if it.floating { "yes" } else { "no" };
             let cells: [&str; 5] = [&it.address, &it.state, &it.source, floating, &it.reason];
             cells.map(str::to_owned).to_vec()
@@ -98,13 +98,11 @@ impl Report for Addresses {
 
 fn list(node: String, session: &Session, output: &Output) -> Result<(), Failure> {
     let request = v1::ListAddressesRequest { name: node.clone() };
-    let answer = session.with_leader(async |mut client| {
-        let answer = client.list_addresses(request).await;
-        answer.map_err(Failure::server("listing the addresses"))
+    let answer = session.call("listing the addresses", async |mut client| {
+        client.list_addresses(request).await
     })?;
-    let addresses = answer.into_inner().addresses.into_iter();
     output.report(&Addresses {
         node,
-        addresses: addresses.map(Address::from).collect(),
+        addresses: answer.addresses,
     })
 }

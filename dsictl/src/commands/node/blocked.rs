@@ -70,11 +70,10 @@ fn request_for(
     session: &Session,
     is_meant: impl Fn(&v1::BlockedAddress) -> bool,
 ) -> Result<v1::ChangeNetworkRequest, Failure> {
-    let network = session.with_leader(async |mut client| {
-        let answer = client.get_network(v1::GetNetworkRequest {}).await;
-        answer.map_err(Failure::server("fetching the blocked addresses"))
+    let network = session.call("fetching the blocked addresses", async |mut client| {
+        client.get_network(v1::GetNetworkRequest {}).await
     })?;
-    let blocked = network.into_inner().blocked.into_iter();
+    let blocked = network.blocked.into_iter();
     let meant = blocked.filter(|blocked| blocked.removed && is_meant(blocked));
     Ok(v1::ChangeNetworkRequest {
         unblock: meant.map(|blocked| blocked.address).collect(),

@@ -72,11 +72,8 @@ pub fn join_token(arguments: &JoinToken, profile: &Path, output: &Output) -> Res
         approval: arguments.approval,
         demands: Some(demands(arguments)?).filter(|demands| *demands != v1::Demands::default()),
     };
-    let answer = session.with_leader(async |mut client| {
-        let answer = client.create_join_token(request).await;
-        Ok(answer
-            .map_err(Failure::server("creating the token"))?
-            .into_inner())
+    let answer = session.call("creating the token", async |mut client| {
+        client.create_join_token(request).await
     })?;
     let snid = answer.snid;
     let made = IssuedToken {
@@ -136,11 +133,8 @@ pub fn approve(arguments: &Approve, profile: &Path, output: &Output) -> Result<(
         name: arguments.name.clone(),
         key: arguments.key.clone(),
     };
-    let answer = Session::open(profile)?.with_leader(async |mut client| {
-        let answer = client.approve_node(request).await;
-        Ok(answer
-            .map_err(Failure::server("approving the node"))?
-            .into_inner())
+    let answer = Session::open(profile)?.call("approving the node", async |mut client| {
+        client.approve_node(request).await
     })?;
     output.report(&Numbered {
         name: arguments.name.clone(),
@@ -164,11 +158,8 @@ pub fn set_id(arguments: &SetId, profile: &Path, output: &Output) -> Result<(), 
         name: arguments.name.clone(),
         snid: arguments.snid,
     };
-    let answer = Session::open(profile)?.with_leader(async |mut client| {
-        let answer = client.set_node_id(request).await;
-        Ok(answer
-            .map_err(Failure::server("setting the node's SnID"))?
-            .into_inner())
+    let answer = Session::open(profile)?.call("setting the node's SnID", async |mut client| {
+        client.set_node_id(request).await
     })?;
     let node = answer.node.ok_or_else(|| Failure::Protocol {
         detail: "no node was returned".to_owned(),

@@ -21,7 +21,10 @@ use crate::{
         nodes,
         session::{self, Client, Session},
     },
-    commands::shared::quorum::{Quorum, missed},
+    commands::shared::{
+        network::write_offline,
+        quorum::{Quorum, missed},
+    },
     failure::Failure,
     output::{Output, Report},
 };
@@ -191,7 +194,7 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
             .await;
         Ok((progress, rejected))
     })?;
-    let mut removed = Removed::from(removed);
+    let mut removed = Isolated::from(removed);
     let released =
         signing.map(|(signer, file)| release::of_removed(&session, removed.snid, &signer, file));
     // The removal is reported even if its release has failed, because `node release` needs the SnID.
@@ -201,23 +204,28 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
     rejected
 }
 
+/// A node that the others reject.
 #[derive(Serialize)]
-struct Removed {
+struct Isolated {
+    /// `removed` or `quarantined`.
+    #[serde(skip)]
+    state: &'static str,
     name: String,
     snid: u32,
     refused_by: Vec<String>,
-    /// Connected nodes that have not yet confirmed that they reject the removed node.
+    /// Connected nodes that have not yet confirmed that they reject the node.
     waiting: Vec<String>,
-    /// Offline nodes. They reject the removed node when they reconnect.
+    /// Offline nodes. They reject the node when they reconnect.
     away: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<Released>,
 }
 
-impl From<v1::RemoveNodeProgress> for Removed {
+impl From<v1::RemoveNodeProgress> for Isolated {
     fn from(progress: v1::RemoveNodeProgress) -> Self {
         let node = progress.node.unwrap_or_default();
         Self {
+            state: "removed",
             name: node.name,
             snid: node.snid,
             refused_by: progress.refusing,
@@ -228,14 +236,15 @@ impl From<v1::RemoveNodeProgress> for Removed {
     }
 }
 
-impl Report for Removed {
+impl Report for Isolated {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let (refusing, waiting) = (self.refused_by.len(), self.waiting.len());
         writeln!(
             out,
-            "{}: SnID {} is removed, and rejected by {refusing} of {} connected nodes",
+            "{}: SnID {} is {}, and rejected by {refusing} of {} connected nodes",
             self.name,
             self.snid,
+            self.state,
             refusing + waiting
         )?;
         write_offline(out, "will reject it", &self.away)?;
@@ -280,12 +289,14 @@ pub fn quarantine(arguments: &Quarantine, profile: &Path, output: &Output) -> Re
         Ok((progress, rejected))
     })?;
     let node = progress.node.unwrap_or_default();
-    let held = Held {
+    let held = Isolated {
+        state: "quarantined",
         name: node.name,
         snid: node.snid,
         refused_by: progress.done,
         waiting: progress.waiting,
         away: progress.away,
+        release: None,
     };
     output.report(&held)?;
     rejected
@@ -332,29 +343,6 @@ pub fn restore(arguments: &Restore, profile: &Path, output: &Output) -> Result<(
 }
 
 #[derive(Serialize)]
-struct Held {
-    name: String,
-    snid: u32,
-    refused_by: Vec<String>,
-    /// Connected nodes that have not yet confirmed that they reject the quarantined node.
-    waiting: Vec<String>,
-    /// Offline nodes. They reject the quarantined node when they reconnect.
-    away: Vec<String>,
-}
-
-impl Report for Held {
-    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let (refusing, waiting) = (self.refused_by.len(), self.waiting.len());
-        let (name, snid, connected) = (&self.name, self.snid, refusing + waiting);
-        writeln!(
-            out,
-            "{name}: SnID {snid} is quarantined, and rejected by {refusing} of {connected} connected nodes"
-        )?;
-        write_offline(out, "will reject it", &self.away)
-    }
-}
-
-#[derive(Serialize)]
 struct Restored {
     name: String,
     snid: u32,
@@ -374,17 +362,5 @@ impl Report for Restored {
             "{name}: SnID {snid} is restored, and accepted by {knowing} of {connected} connected nodes"
         )?;
         write_offline(out, "will accept it", &self.away)
-    }
-}
-
-/// Lists the offline nodes, and what they will do when they reconnect.
-fn write_offline(out: &mut dyn Write, will: &str, away: &[String]) -> io::Result<()> {
-    match away {
-        [] => Ok(()),
-        away => writeln!(
-            out,
-            "offline, {will} after reconnecting: {}",
-            away.join(", ")
-        ),
     }
 }

@@ -61,32 +61,6 @@ impl fmt::Display for Settings {
     }
 }
 
-/// An address or routed network that a node has or reports.
-#[derive(Serialize)]
-pub struct Address {
-    pub address: String,
-    /// The address's state: `active`, `standby`, `unlisted` or `refused`.
-    pub state: String,
-    /// How the node got the address: `joined`, `reported`, `added`, `token` or `last`.
-    pub source: String,
-    pub floating: bool,
-    /// Why the address is not active, and the fix.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub reason: String,
-}
-
-impl From<v1::NodeAddress> for Address {
-    fn from(it: v1::NodeAddress) -> Self {
-        Self {
-            address: it.address,
-            state: it.state,
-            source: it.source,
-            floating: it.floating,
-            reason: it.reason,
-        }
-    }
-}
-
 /// The state of a network path between two nodes, as it is printed.
 pub fn transport_of(path: &v1::Path) -> &'static str {
     match path.state() {
@@ -94,6 +68,18 @@ pub fn transport_of(path: &v1::Path) -> &'static str {
         v1::PathState::Direct => "direct",
         v1::PathState::Tunnelled => "wireguard",
         v1::PathState::Failed => "failed",
+    }
+}
+
+/// Lists the offline nodes, and what they will do when they reconnect.
+pub fn write_offline(out: &mut dyn Write, will: &str, away: &[String]) -> io::Result<()> {
+    match away {
+        [] => Ok(()),
+        away => writeln!(
+            out,
+            "offline, {will} after reconnecting: {}",
+            away.join(", ")
+        ),
     }
 }
 
@@ -122,14 +108,7 @@ impl Report for Applied {
             out,
             "{done} of {all} connected nodes have applied the change"
         )?;
-        match self.away.as_slice() {
-            [] => Ok(()),
-            away => writeln!(
-                out,
-                "offline, will apply it after reconnecting: {}",
-                away.join(", ")
-            ),
-        }
+        write_offline(out, "will apply it", &self.away)
     }
 }
 

@@ -10,13 +10,13 @@ use dsi_api::v1;
 use dsi_engine::text::escape_unprintable;
 use serde::Serialize;
 
-use crate::commands::shared::network::{Address, transport_of};
+use crate::commands::shared::network::transport_of;
 
 /// What needs attention in one node's network.
 #[derive(Serialize)]
 pub struct NodeNetwork {
     pub node: String,
-    pub refused_addresses: Vec<Address>,
+    pub refused_addresses: Vec<v1::NodeAddress>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub tunnel_error: String,
     /// The numbers of direct, tunnelled and failed paths to peers.
@@ -51,7 +51,7 @@ impl NodeNetwork {
             let report = status.transport.unwrap_or_default();
             Self {
                 node: name(status.snid),
-                refused_addresses: status.refused.into_iter().map(Address::from).collect(),
+                refused_addresses: status.refused,
                 tunnel_error: report.error,
                 direct: report.direct,
                 tunnelled: report.tunnelled,
