@@ -4,10 +4,11 @@
 
 use dsi_engine::container::{Container, Placement, Pod};
 use dsi_engine::image::Image;
-use dsi_engine::label::{find, locate, OPTION_LEN, OPTION_TYPE};
+use dsi_engine::label::{locate, OPTION_LEN, OPTION_TYPE};
 use dsi_engine::outside::Address;
 use dsi_engine::packet::rewrite::{self, Room};
 use dsi_engine::packet::{header_words, option_words, Headers, Unreadable};
+use dsi_engine::seal::Seal;
 use dsi_engine::{header6, Label};
 use dsi_engine::{
     xattr, Instance, Moment, NetworkPermission, Peer, Phase, Policy, ProcessPermission, Remote,
@@ -18,11 +19,11 @@ use std::net::IpAddr;
 /// The options area of a packet from a stranger: an answer, never a panic, and a label that is read is the one that
 /// stands there.
 pub fn label(area: &[u8]) {
-    if let Ok(Some(label)) = find(area) {
+    if let Ok(Some(seal)) = Seal::find(area, OPTION_TYPE) {
         let at = locate(area)
             .expect("found, so well-formed")
             .expect("found, so there");
-        assert_eq!(area[at..at + OPTION_LEN], label.encode());
+        assert_eq!(area[at..at + OPTION_LEN], seal.option(OPTION_TYPE));
     }
 }
 
@@ -32,8 +33,8 @@ pub fn header6(bytes: &[u8]) {
     let [first, protocol, area @ ..] = bytes else {
         return;
     };
-    if let Ok(Some(label)) = header6::find(*first, area, *protocol) {
-        let header = header6::encode(&label, *protocol);
+    if let Ok(Some(seal)) = Seal::find6(*first, area, *protocol) {
+        let header = seal.header(*protocol);
         assert_eq!(area[area.len() - header6::HEADER_LEN..], header);
     }
 }

@@ -6,7 +6,7 @@
 //! ```
 //! The kernel's fragments have it before their fragment header. A label stands nowhere else: an option 30 in any other place, shape or number makes the packet's label malformed.
 
-use super::label::{self, Label, LabelError};
+use super::label::{Label, LabelError};
 
 /// Bytes of the header.
 pub const HEADER_LEN: usize = 24;
@@ -14,8 +14,6 @@ pub const HEADER_LEN: usize = 24;
 pub const OPTION_TYPE: u8 = 0x1E;
 /// Bytes of the option's data.
 pub const DATA_LEN: u8 = 18;
-/// Where in the header the option starts, behind padding that puts its numbers on their natural boundaries.
-const OPTION_AT: usize = 4;
 
 const HOP_BY_HOP: u8 = 0;
 const ROUTING: u8 = 43;
@@ -154,19 +152,4 @@ fn labels(header: &[u8], at: usize) -> Result<bool, LabelError> {
         offset = next;
     }
     Ok(false)
-}
-
-/// Finds and reads the label among a packet's extension headers, as for [`survey`]; `None` if there is none.
-#[inline]
-pub fn find(first: u8, area: &[u8], protocol: u8) -> Result<Option<Label>, LabelError> {
-    let Some(offset) = survey(first, area, protocol)?.label else {
-        return Ok(None);
-    };
-    let data = area
-        .get(offset.wrapping_add(OPTION_AT + 2)..)
-        .and_then(|tail| tail.first_chunk::<{ label::DATA_LEN }>());
-    match data {
-        Some(data) => Label::read(data).map(Some),
-        None => Err(LabelError::Truncated { offset }),
-    }
 }

@@ -20,30 +20,6 @@ pub const DATA_LEN: usize = OPTION_LEN - 2;
 pub const VERSION: u8 = 1;
 /// Flag: the code also covers where the sequence numbers of its TCP connection start.
 pub const STREAM: u8 = 1;
-/// What a socket reserves for a label that the way out fills in. Its version, 0, makes every receiver refuse it should
-/// it ever leave unstamped.
-pub const PLACEHOLDER: [u8; OPTION_LEN] = [
-    OPTION_TYPE,
-    OPTION_LEN as u8,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-    0,
-];
 
 pub(super) const EOL: u8 = 0;
 pub(super) const NOP: u8 = 1;
@@ -109,11 +85,6 @@ pub enum LabelError {
         /// Where in the options area.
         offset: usize,
     },
-    /// Another option than a label.
-    Kind {
-        /// Its type byte.
-        found: u8,
-    },
     /// Option 158 with another length than 20.
     Length {
         /// Where in the options area.
@@ -162,9 +133,6 @@ impl fmt::Display for LabelError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { offset } => write!(f, "option at byte {offset} is truncated"),
-            Self::Kind { found } => {
-                write!(f, "expected option {OPTION_TYPE}, found option {found}")
-            }
             Self::Length { offset, found } => {
                 write!(
                     f,
@@ -241,23 +209,6 @@ impl Label {
         ]
     }
 
-    /// Reads one option. Type and length must be right: [`locate`] has seen to it, others get the error.
-    #[inline]
-    pub fn parse(option: &[u8; OPTION_LEN]) -> Result<Self, LabelError> {
-        let [kind, len, data @ ..] = option;
-        let (kind, len) = (*kind, *len);
-        if kind != OPTION_TYPE {
-            return Err(LabelError::Kind { found: kind });
-        }
-        if len as usize != OPTION_LEN {
-            return Err(LabelError::Length {
-                offset: 0,
-                found: len,
-            });
-        }
-        Self::read(data)
-    }
-
     /// Reads what stands behind type and length, the same in both families.
     #[inline(always)]
     pub fn read(data: &[u8; DATA_LEN]) -> Result<Self, LabelError> {
@@ -288,35 +239,6 @@ impl Label {
             scid,
             mac: u64::from_be_bytes([m0, m1, m2, m3, m4, m5, m6, m7]),
         })
-    }
-
-    /// Makes a label with its code under the pair key of sender and receiver; with a `start`, one of a stream.
-    #[inline]
-    pub fn sealed<P: Prf>(
-        epoch: u8,
-        snid: SnId,
-        scid: ScId,
-        flow: &Flow,
-        start: Option<Start>,
-        pair_key: &[u8; 16],
-    ) -> Self {
-        let mut label = Self {
-            stream: start.is_some(),
-            epoch,
-            snid,
-            scid,
-            mac: 0,
-        };
-        label.mac = mac::<P>(&label, flow.into(), start, pair_key);
-        label
-    }
-
-    /// Whether the code is that of this label in this packet under this pair key. A stream's label is none without the
-    /// stream's start, and any other label is none with one.
-    #[inline]
-    pub fn verify<P: Prf>(&self, flow: &Flow, start: Option<Start>, pair_key: &[u8; 16]) -> bool {
-        // One comparison of two registers: its time tells nothing about where they differ.
-        self.stream == start.is_some() && mac::<P>(self, flow.into(), start, pair_key) == self.mac
     }
 }
 
@@ -432,25 +354,4 @@ pub fn locate(options: &[u8]) -> Result<Option<usize>, LabelError> {
         offset = next;
     }
     Ok(found)
-}
-
-/// Finds and reads the label of an IPv4 options area; `None` if there is none.
-#[inline]
-pub fn find(options: &[u8]) -> Result<Option<Label>, LabelError> {
-    // Most areas are a label and nothing else.
-    if let Ok(option) = <&[u8; OPTION_LEN]>::try_from(options) {
-        if option.starts_with(&[OPTION_TYPE, OPTION_LEN as u8]) {
-            return Label::parse(option).map(Some);
-        }
-    }
-    match locate(options)? {
-        None => Ok(None),
-        Some(offset) => match options
-            .get(offset..)
-            .and_then(|tail| tail.first_chunk::<OPTION_LEN>())
-        {
-            Some(option) => Label::parse(option).map(Some),
-            None => Err(LabelError::Truncated { offset }),
-        },
-    }
 }

@@ -202,7 +202,7 @@ impl Seal {
         offset.map(|at| Self::at(options, at, 2)).transpose()
     }
 
-    /// Finds it among IPv6 extension headers, as [`header6::find`] does.
+    /// Finds it among IPv6 extension headers, which are given as for [`header6::survey`].
     #[inline]
     pub fn find6(first: u8, area: &[u8], protocol: u8) -> Result<Option<Self>, LabelError> {
         let offset = header6::survey(first, area, protocol)?.label;

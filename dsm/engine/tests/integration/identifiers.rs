@@ -76,7 +76,6 @@ fn numbers_and_names_are_those_of_the_netlink_specification() {
             (class.number(), class.name())
         );
     }
-    assert_eq!(dsi_engine::files::CLASS, (5, "file"));
     assert_eq!(
         entries(yaml, "phase"),
         Phase::ALL.iter().map(|p| p.name()).collect::<Vec<_>>()

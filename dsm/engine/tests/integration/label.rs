@@ -3,7 +3,7 @@
 //! made, every kind of malformed options area beside its sound twin, and any bytes at all without a panic.
 
 use dsi_engine::header6::{self, HEADER_LEN};
-use dsi_engine::label::{self, MacWords, Start, OPTION_LEN, PLACEHOLDER};
+use dsi_engine::label::{self, MacWords, Start, OPTION_LEN, OPTION_TYPE};
 use dsi_engine::seal::Seal;
 use dsi_engine::{Flow, Label, LabelError, Prf, ScId, SnId};
 use proptest::prelude::*;
@@ -62,10 +62,34 @@ fn node(snid: u32) -> SnId {
     SnId::node(snid).unwrap()
 }
 
+/// The label of ScID 10 on node 1 in epoch 5, without a translated port.
+fn sealed_for(flow: &Flow, start: Option<Start>, key: &[u8; 16]) -> Label {
+    let label = Label {
+        stream: false,
+        epoch: 5,
+        snid: node(1),
+        scid: ScId(10),
+        mac: 0,
+    };
+    Seal::new::<Sip>(label, 0, flow, start, key).label
+}
+
+fn verifies(label: Label, flow: &Flow, start: Option<Start>, key: &[u8; 16]) -> bool {
+    Seal { label, port: 0 }.verify::<Sip>(flow, start, key)
+}
+
+fn find(options: &[u8]) -> Result<Option<Label>, LabelError> {
+    Ok(Seal::find(options, OPTION_TYPE)?.map(|seal| seal.label))
+}
+
+fn find6(first: u8, area: &[u8], protocol: u8) -> Result<Option<Label>, LabelError> {
+    Ok(Seal::find6(first, area, protocol)?.map(|seal| seal.label))
+}
+
 #[test]
 fn a_known_packet_has_the_known_label() {
     assert_eq!(label::pair_key::<Sip>(&SECRET, node(1)), PAIR_KEY);
-    let sealed = Label::sealed::<Sip>(5, node(1), ScId(10), &FLOW, None, &PAIR_KEY);
+    let sealed = sealed_for(&FLOW, None, &PAIR_KEY);
     assert_eq!(
         label::mac_words(&sealed, &FLOW, None),
         MacWords::V4([
@@ -75,13 +99,13 @@ fn a_known_packet_has_the_known_label() {
         ])
     );
     assert_eq!(sealed.encode(), OPTION);
-    assert_eq!(Label::parse(&OPTION), Ok(sealed));
-    assert!(sealed.verify::<Sip>(&FLOW, None, &PAIR_KEY));
+    assert_eq!(find(&OPTION), Ok(Some(sealed)));
+    assert!(verifies(sealed, &FLOW, None, &PAIR_KEY));
 }
 
 #[test]
 fn a_label_verifies_in_its_own_packet_only() {
-    let sealed = Label::sealed::<Sip>(5, node(1), ScId(10), &FLOW, None, &PAIR_KEY);
+    let sealed = sealed_for(&FLOW, None, &PAIR_KEY);
     for other in [
         Label { epoch: 6, ..sealed },
         Label {
@@ -97,7 +121,7 @@ fn a_label_verifies_in_its_own_packet_only() {
             ..sealed
         },
     ] {
-        assert!(!other.verify::<Sip>(&FLOW, None, &PAIR_KEY), "{other:?}");
+        assert!(!verifies(other, &FLOW, None, &PAIR_KEY), "{other:?}");
     }
     for other in [
         Flow {
@@ -121,21 +145,21 @@ fn a_label_verifies_in_its_own_packet_only() {
             ..FLOW
         },
     ] {
-        assert!(!sealed.verify::<Sip>(&other, None, &PAIR_KEY), "{other:?}");
+        assert!(!verifies(sealed, &other, None, &PAIR_KEY), "{other:?}");
     }
     let other_sender = label::pair_key::<Sip>(&SECRET, node(2));
-    assert!(!sealed.verify::<Sip>(&FLOW, None, &other_sender));
+    assert!(!verifies(sealed, &FLOW, None, &other_sender));
 }
 
 #[test]
 fn a_streams_label_verifies_in_its_own_connection_only() {
     let start = |sender, receiver| Some(Start { sender, receiver });
     for flow in [FLOW, FLOW6] {
-        let seal = |start| Label::sealed::<Sip>(5, node(1), ScId(10), &flow, start, &PAIR_KEY);
+        let seal = |start| sealed_for(&flow, start, &PAIR_KEY);
         let opening = seal(start(7, None));
         let answered = seal(start(7, Some(9)));
-        assert!(opening.verify::<Sip>(&flow, start(7, None), &PAIR_KEY));
-        assert!(answered.verify::<Sip>(&flow, start(7, Some(9)), &PAIR_KEY));
+        assert!(verifies(opening, &flow, start(7, None), &PAIR_KEY));
+        assert!(verifies(answered, &flow, start(7, Some(9)), &PAIR_KEY));
         for other in [
             start(8, None),
             start(7, Some(0)),
@@ -143,7 +167,7 @@ fn a_streams_label_verifies_in_its_own_connection_only() {
             start(0, Some(7)),
             None,
         ] {
-            assert!(!opening.verify::<Sip>(&flow, other, &PAIR_KEY), "{other:?}");
+            assert!(!verifies(opening, &flow, other, &PAIR_KEY), "{other:?}");
         }
         for other in [
             start(7, None),
@@ -152,21 +176,23 @@ fn a_streams_label_verifies_in_its_own_connection_only() {
             start(9, Some(7)),
             None,
         ] {
-            assert!(
-                !answered.verify::<Sip>(&flow, other, &PAIR_KEY),
-                "{other:?}"
-            );
+            assert!(!verifies(answered, &flow, other, &PAIR_KEY), "{other:?}");
         }
         let plain = seal(None);
-        assert!(!plain.verify::<Sip>(&flow, start(7, Some(9)), &PAIR_KEY));
+        assert!(!verifies(plain, &flow, start(7, Some(9)), &PAIR_KEY));
         // Nor does a code serve with the flag turned.
         let turned = |label: Label| Label {
             stream: !label.stream,
             ..label
         };
-        assert!(!turned(plain).verify::<Sip>(&flow, start(0, Some(0)), &PAIR_KEY));
-        assert!(!turned(opening).verify::<Sip>(&flow, None, &PAIR_KEY));
-        assert_eq!(Label::parse(&answered.encode()), Ok(answered));
+        assert!(!verifies(
+            turned(plain),
+            &flow,
+            start(0, Some(0)),
+            &PAIR_KEY
+        ));
+        assert!(!verifies(turned(opening), &flow, None, &PAIR_KEY));
+        assert_eq!(find(&answered.encode()), Ok(Some(answered)));
         assert_eq!(answered.encode()[2], 0x11);
     }
 }
@@ -181,7 +207,7 @@ fn a_known_stream_has_the_known_input() {
         protocol: 6,
         ..FLOW
     };
-    let sealed = Label::sealed::<Sip>(5, node(1), ScId(10), &flow, start, &PAIR_KEY);
+    let sealed = sealed_for(&flow, start, &PAIR_KEY);
     assert_eq!(
         label::mac_words(&sealed, &flow, start),
         MacWords::V4Stream([
@@ -208,7 +234,7 @@ fn a_known_stream_has_the_known_input() {
 
 #[test]
 fn a_label_is_found_among_other_options() {
-    let label = Label::parse(&OPTION).unwrap();
+    let label = find(&OPTION).unwrap().unwrap();
     let area = |before: &[u8], after: &[u8]| [before, &OPTION, after].concat();
     for sound in [
         area(&[], &[]),
@@ -216,7 +242,7 @@ fn a_label_is_found_among_other_options() {
         area(&[7, 3, 4], &[1]),
         area(&[], &[0, 158, 20]), // behind the end of the list nothing counts
     ] {
-        assert_eq!(label::find(&sound), Ok(Some(label)), "{sound:?}");
+        assert_eq!(find(&sound), Ok(Some(label)), "{sound:?}");
     }
     for without in [
         &[][..],
@@ -225,7 +251,7 @@ fn a_label_is_found_among_other_options() {
         &[7, 3, 4, 0],
         &[0, 158, 20, 1],
     ] {
-        assert_eq!(label::find(without), Ok(None), "{without:?}");
+        assert_eq!(find(without), Ok(None), "{without:?}");
     }
 }
 
@@ -253,7 +279,7 @@ fn a_malformed_area_is_refused() {
             LabelError::Truncated { offset: 20 },
         ),
     ] {
-        assert_eq!(label::find(&area), Err(error), "{area:?}");
+        assert_eq!(find(&area), Err(error), "{area:?}");
     }
 }
 
@@ -262,9 +288,9 @@ fn a_malformed_label_is_refused() {
     let with = |at: usize, byte: u8| {
         let mut option = OPTION;
         option[at] = byte;
-        Label::parse(&option)
+        find(&option)
     };
-    assert_eq!(with(0, 159), Err(LabelError::Kind { found: 159 }));
+    assert_eq!(with(0, 159), Ok(None));
     assert_eq!(
         with(1, 19),
         Err(LabelError::Length {
@@ -272,26 +298,15 @@ fn a_malformed_label_is_refused() {
             found: 19
         })
     );
+    assert_eq!(with(2, 0), Err(LabelError::Version { found: 0 }));
     assert_eq!(with(2, 0x20), Err(LabelError::Version { found: 2 }));
     assert_eq!(with(2, 0x12), Err(LabelError::Flags { found: 2 }));
     assert_eq!(with(5, 1), Err(LabelError::Node { found: 0x0001_0001 }));
     assert_eq!(with(7, 0), Err(LabelError::Node { found: 0 }));
     let mut outside = OPTION;
     outside[8..12].fill(0xFF);
-    assert_eq!(
-        Label::parse(&outside),
-        Err(LabelError::Context { found: u32::MAX })
-    );
-    assert!(with(7, 2).is_ok());
-}
-
-#[test]
-fn a_placeholder_is_located_and_never_taken_for_a_label() {
-    assert_eq!(label::locate(&PLACEHOLDER), Ok(Some(0)));
-    assert_eq!(
-        label::find(&PLACEHOLDER),
-        Err(LabelError::Version { found: 0 })
-    );
+    assert_eq!(find(&outside), Err(LabelError::Context { found: u32::MAX }));
+    assert!(matches!(with(7, 2), Ok(Some(_))));
 }
 
 proptest! {
@@ -301,9 +316,9 @@ proptest! {
             prop_assert_eq!(&bytes[offset..offset + 2], &[158, 20]);
             prop_assert!(offset + OPTION_LEN <= bytes.len());
         }
-        if let Ok(Some(label)) = label::find(&bytes) {
+        if let Ok(Some(seal)) = Seal::find(&bytes, OPTION_TYPE) {
             let offset = label::locate(&bytes).unwrap().unwrap();
-            prop_assert_eq!(&label.encode()[..], &bytes[offset..offset + OPTION_LEN]);
+            prop_assert_eq!(&seal.option(OPTION_TYPE)[..], &bytes[offset..offset + OPTION_LEN]);
         }
     }
 
@@ -325,7 +340,7 @@ proptest! {
     #[test]
     fn what_is_encoded_is_read_back(epoch: u8, snid in 1_u32..=65535, scid in 0_u32..u32::MAX, mac: u64) {
         let label = Label { stream: mac & 1 != 0, epoch, snid: node(snid), scid: ScId(scid), mac };
-        prop_assert_eq!(Label::parse(&label.encode()), Ok(label));
+        prop_assert_eq!(find(&label.encode()), Ok(Some(label)));
     }
 }
 
@@ -379,7 +394,7 @@ const fn padded(next: u8) -> [u8; 8] {
 
 #[test]
 fn a_known_ipv6_packet_has_the_known_label() {
-    let sealed = Label::sealed::<Sip>(5, node(1), ScId(10), &FLOW6, None, &PAIR_KEY);
+    let sealed = sealed_for(&FLOW6, None, &PAIR_KEY);
     assert_eq!(
         label::mac_words(&sealed, &FLOW6, None),
         MacWords::V6([
@@ -392,8 +407,8 @@ fn a_known_ipv6_packet_has_the_known_label() {
         ])
     );
     assert_eq!(header6::encode(&sealed, UDP), HEADER);
-    assert_eq!(header6::find(DEST, &HEADER, UDP), Ok(Some(sealed)));
-    assert!(sealed.verify::<Sip>(&FLOW6, None, &PAIR_KEY));
+    assert_eq!(find6(DEST, &HEADER, UDP), Ok(Some(sealed)));
+    assert!(verifies(sealed, &FLOW6, None, &PAIR_KEY));
     for other in [
         Flow {
             saddr: FLOW6.daddr,
@@ -413,13 +428,13 @@ fn a_known_ipv6_packet_has_the_known_label() {
         },
         FLOW,
     ] {
-        assert!(!sealed.verify::<Sip>(&other, None, &PAIR_KEY), "{other:?}");
+        assert!(!verifies(sealed, &other, None, &PAIR_KEY), "{other:?}");
     }
 }
 
 #[test]
 fn an_ipv6_label_is_found_behind_other_headers() {
-    let label = header6::find(DEST, &HEADER, UDP).unwrap();
+    let label = find6(DEST, &HEADER, UDP).unwrap();
     assert!(label.is_some());
     for (first, before) in [
         (DEST, vec![]),
@@ -429,7 +444,7 @@ fn an_ipv6_label_is_found_behind_other_headers() {
         (HOP, [padded(ROUTING), padded(DEST)].concat()),
     ] {
         let area = [&before[..], &HEADER].concat();
-        assert_eq!(header6::find(first, &area, UDP), Ok(label), "{area:?}");
+        assert_eq!(find6(first, &area, UDP), Ok(label), "{area:?}");
     }
     for (first, without) in [
         (UDP, vec![]),
@@ -437,7 +452,7 @@ fn an_ipv6_label_is_found_behind_other_headers() {
         (DEST, vec![UDP, 0, 0, 0, 0, 0, 0, 0]),
         (ROUTING, padded(UDP).to_vec()),
     ] {
-        assert_eq!(header6::find(first, &without, UDP), Ok(None), "{without:?}");
+        assert_eq!(find6(first, &without, UDP), Ok(None), "{without:?}");
     }
     let routed = header6::survey(ROUTING, &padded(UDP), UDP).unwrap();
     assert!(routed.routed);
@@ -501,7 +516,7 @@ fn malformed_extension_headers_are_refused() {
         (DEST, with(6, 0x13), LabelError::Flags { found: 3 }),
         (DEST, with(11, 0), LabelError::Node { found: 0 }),
     ] {
-        assert_eq!(header6::find(first, &area, UDP), Err(error), "{area:?}");
+        assert_eq!(find6(first, &area, UDP), Err(error), "{area:?}");
     }
 }
 
@@ -511,8 +526,8 @@ proptest! {
         first in prop::sample::select(vec![HOP, DEST, ROUTING, FRAGMENT, 51, UDP]),
         bytes in proptest::collection::vec(any::<u8>(), 0..=96),
     ) {
-        if let Ok(Some(label)) = header6::find(first, &bytes, UDP) {
-            prop_assert_eq!(&header6::encode(&label, UDP)[..], &bytes[bytes.len() - HEADER_LEN..]);
+        if let Ok(Some(seal)) = Seal::find6(first, &bytes, UDP) {
+            prop_assert_eq!(&seal.header(UDP)[..], &bytes[bytes.len() - HEADER_LEN..]);
         }
     }
 
@@ -540,14 +555,14 @@ proptest! {
             [(at, (DEST, 0))] if at + 1 == links.len() => Some(true),
             _ => None,
         };
-        let found = header6::find(kinds[0], &area, UDP).ok().map(|label| label.is_some());
+        let found = find6(kinds[0], &area, UDP).ok().map(|label| label.is_some());
         prop_assert_eq!(found, expected);
     }
 
     #[test]
     fn what_is_encoded_for_ipv6_is_read_back(epoch: u8, snid in 1_u32..=65535, scid in 0_u32..u32::MAX, mac: u64) {
         let label = Label { stream: mac & 1 != 0, epoch, snid: node(snid), scid: ScId(scid), mac };
-        prop_assert_eq!(header6::find(DEST, &header6::encode(&label, 6), 6), Ok(Some(label)));
+        prop_assert_eq!(find6(DEST, &header6::encode(&label, 6), 6), Ok(Some(label)));
     }
 }
 
@@ -561,10 +576,10 @@ proptest! {
             sport: 81,
             dport: 40000,
         };
-        let plain = Label::sealed::<Sip>(5, SnId::from_u16(1), ScId(10), &flow, None, &key);
+        let plain = sealed_for(&flow, None, &key);
         let seal = Seal::new::<Sip>(plain, port, &flow, None, &key);
         prop_assert_eq!(Seal::find(&seal.option(number), number), Ok(Some(seal)));
-        prop_assert_eq!(Seal::find(&seal.option(label::OPTION_TYPE), number), Ok(Some(seal)));
+        prop_assert_eq!(Seal::find(&seal.option(OPTION_TYPE), number), Ok(Some(seal)));
         prop_assert_eq!(Seal::find6(60, &seal.header(17), 17), Ok(Some(seal)));
         prop_assert!(seal.verify::<Sip>(&flow, None, &key));
         for other in [0, other] {
@@ -573,6 +588,6 @@ proptest! {
         }
         // Without a port it is the label of earlier releases.
         let unchanged = Seal::new::<Sip>(plain, 0, &flow, None, &key);
-        prop_assert_eq!(unchanged.option(label::OPTION_TYPE), plain.encode());
+        prop_assert_eq!(unchanged.option(OPTION_TYPE), plain.encode());
     }
 }

@@ -30,8 +30,3 @@ pub use places::{Places, Position};
 pub use resolve::{Component, Resolver, ACCOUNTS, SCRATCH};
 pub use tree::{FileMode, Listed, Location, Name, Tree, Writers};
 pub use trie::Memory;
-
-use super::reason::AuditClass;
-
-/// The number and name of [`AuditClass::File`].
-pub const CLASS: (u32, &str) = (AuditClass::File.number(), AuditClass::File.name());
