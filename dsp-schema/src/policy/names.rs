@@ -138,13 +138,4 @@ impl Names {
             }
         }
     }
-
-    /// A ScID with its name, or that of its range: `10 (phonemania)`.
-    pub fn explain_context(&self, scid: u32) -> String {
-        match self.context(scid).or_else(|| self.range(scid)) {
-            Some(name) if ScId(scid) == ScId::OUTSIDE => name.to_owned(),
-            Some(name) => format!("{scid} ({name})"),
-            None => scid.to_string(),
-        }
-    }
 }

@@ -266,10 +266,10 @@ fn the_changed_policy_takes_ringbell_from_maintenance_and_nothing_else() {
 fn names_explain_decisions() {
     let dsp = read(ENFORCING);
     let names = dsp.names();
-    assert_eq!(names.explain_context(10), "10 (phonemania)");
-    assert_eq!(names.explain_context(2), "2 (default)");
-    assert_eq!(names.explain_context(u32::MAX), "outside");
-    assert_eq!(names.explain_context(99), "99");
+    assert_eq!(names.context(10), Some("phonemania"));
+    assert_eq!(names.context(2), Some("default"));
+    assert_eq!(names.context(u32::MAX), Some("outside"));
+    assert_eq!(names.context(99), None);
     assert_eq!(names.explain_rule(0), "no rule (the policy's default)");
     let label = names.rule(1).unwrap();
     assert_eq!(

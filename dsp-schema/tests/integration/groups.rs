@@ -377,15 +377,15 @@ fn a_long_cycle_is_reported_only_in_part() {
 }
 
 #[test]
-fn a_range_declares_zones_and_names_all_of_them() {
+fn a_range_declares_all_of_its_zones() {
     let dsp = Policy::parse("policy.xml", document(CONTEXTS, "").as_bytes()).unwrap();
     let names = dsp.names();
-    assert_eq!(names.explain_context(1500), "1500 (tenants)");
+    assert!(names.declares(1500));
     assert_eq!(
         (names.context(1500), names.spell_context(1500)),
         (None, "1500".to_owned())
     );
-    assert_eq!(names.explain_context(2000), "2000");
+    assert!(!names.declares(2000));
     let message = one(
         &format!("{CONTEXTS}<context ScID=\"1500-2500\" name=\"guests\"/>"),
         "",
