@@ -131,7 +131,7 @@ impl Issuer {
             Some(domain) if domain.hosted => domain.clone(),
             Some(_) => return Err(Refusal::NotHosted(scid)),
             None if material.is_received() => return Err(Refusal::NoTrustDomain(scid)),
-            None if connected => return Err(Refusal::OldServer),
+            None if connected => return Err(Refusal::NotReceived),
             None => return Err(Refusal::NoServer),
         };
         Ok((material, domain))
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(issuer.check(11), Err(Refusal::Policy(11)));
         assert_eq!(issuer.check(10), Err(Refusal::NoServer));
         conditions.send_modify(|it| it.connected = true);
-        assert_eq!(issuer.check(10), Err(Refusal::OldServer));
+        assert_eq!(issuer.check(10), Err(Refusal::NotReceived));
         for (scid, hosted, expected) in [
             (11, true, Err(Refusal::NoTrustDomain(10))),
             (10, false, Err(Refusal::NotHosted(10))),

@@ -25,11 +25,9 @@ pub(crate) enum Refusal {
     /// There is no module, or it has no policy.
     #[error("this node enforces no policy; check `dsictl status`")]
     NoPolicy,
-    /// The connected server has never sent trust domains.
-    #[error(
-        "the server has sent no identities; upgrade the servers, which may be too old to issue them"
-    )]
-    OldServer,
+    /// The connected server has not sent the trust domains yet.
+    #[error("the server has sent no identities yet; try again")]
+    NotReceived,
     /// No server has ever sent trust domains, and none is connected.
     #[error("this node has not received its identities yet, and reaches no server")]
     NoServer,
@@ -60,7 +58,7 @@ impl Refusal {
     pub(super) fn may_be_pending(&self) -> bool {
         matches!(
             self,
-            Self::NotHosted(_) | Self::OldServer | Self::NoTrustDomain(_) | Self::NoCa(_)
+            Self::NotHosted(_) | Self::NotReceived | Self::NoTrustDomain(_) | Self::NoCa(_)
         )
     }
 }
