@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 
 /// The program's heap.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Heap;
 
 impl Memory for Heap {

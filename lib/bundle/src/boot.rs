@@ -26,7 +26,6 @@ const MAX_SIGNERS: usize = 64 << 20;
 
 /// Why a boot policy cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BootPolicyError {
     /// A file is missing or unreadable.
     #[error(transparent)]

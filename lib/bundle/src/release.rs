@@ -15,7 +15,6 @@ const MAX_FILE: u64 = 64 << 20;
 
 /// Why a release cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReleaseFileError {
     /// The file is missing or unreadable.
     #[error(transparent)]
@@ -37,7 +36,6 @@ struct Encoded {
 
 /// A release with its signatures. Nothing in it is verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SignedRelease {
     /// What the signers sign.
     pub release: Release,

@@ -8,7 +8,6 @@ const NEEDS: &str = "requires CAP_MAC_ADMIN, and CAP_SYS_ADMIN for audit events,
 
 /// Why a request to the module failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum NetlinkError {
     /// The kernel has no family `dsi`.
     #[error("the kernel module dsm is not loaded: load it with `modprobe dsm` or `insmod dsm.ko`")]

@@ -25,7 +25,6 @@ const ENTRIES: usize = 512;
 
 /// The payload of a packet from port 53 that a client's socket has received.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DnsReply {
     /// The zone of the receiving socket.
     pub scid: u32,
@@ -45,7 +44,6 @@ pub struct DnsReply {
 
 /// A place in a TCP connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Segment {
     /// Identifies the socket. A later socket may have the same number.
     pub stream: u64,
@@ -57,12 +55,10 @@ pub struct Segment {
 
 /// An event about host names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HostEvent {
     /// A socket has received a reply.
     Reply(DnsReply),
     /// A process waits to reach an address. The question follows all replies that the process has seen.
-    #[non_exhaustive]
     Question {
         /// Identifies the question. The module repeats it with the same id until it is answered.
         id: u64,

@@ -2,7 +2,6 @@
 
 /// A listed path that the module cannot follow. `proto/netlink/dsi.yaml` describes its parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Lapse {
     cause: u8,
     paths: [Vec<u8>; 3],

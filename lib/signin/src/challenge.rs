@@ -18,7 +18,6 @@ pub(crate) const SKEW: i64 = 60;
 const SIGNED: usize = 8 + 16;
 
 /// Makes and checks challenges.
-#[non_exhaustive]
 pub struct Challenger(hmac::Key);
 
 impl Challenger {

@@ -66,7 +66,6 @@ fn consists_of(text: &str, length: std::ops::RangeInclusive<usize>, others: &str
 
 /// A machine's metadata service.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Metadata {
     url: Option<String>,
 }

@@ -7,7 +7,6 @@ use crate::web::{Request, Web};
 
 /// The endpoints that DSI uses. All are HTTPS URLs.
 #[derive(Clone, Debug, Deserialize)]
-#[non_exhaustive]
 pub struct Endpoints {
     issuer: String,
     pub(crate) jwks_uri: String,

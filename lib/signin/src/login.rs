@@ -21,7 +21,6 @@ const MAX_SUBJECT: usize = 255;
 
 /// A person or a job, as a verified token describes them.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Person {
     name: String,
     subject: String,

@@ -5,7 +5,6 @@ use dsi_engine::text::escape_unprintable;
 /// A failed check. Its message never contains a token.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
-#[non_exhaustive]
 pub struct Refusal {
     check: &'static str,
     message: String,

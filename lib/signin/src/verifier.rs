@@ -19,7 +19,6 @@ const KEYS_LIFETIME: Duration = Duration::from_secs(10 * 60);
 const FETCH_PAUSE: Duration = Duration::from_secs(3);
 
 /// Verifies evidence. It holds no lock and no thread of the caller's runtime while another service keeps it waiting.
-#[non_exhaustive]
 pub struct Verifier {
     /// For the issuers' keys, which are fetched one at a time.
     web: Web,

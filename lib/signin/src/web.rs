@@ -50,7 +50,6 @@ type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Sen
 
 /// How to reach other services: through which proxy, and trusting which CAs.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Web {
     proxy: Option<Arc<Matcher>>,
     /// PEM; empty for the system's.

@@ -20,7 +20,6 @@ pub const DIRECTORY: &str = "/etc/dsi/boot";
 
 /// Why the boot policy is unusable.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BootError {
     /// The directory is incomplete or inconsistent.
     #[error("invalid boot policy: {0}")]

@@ -31,7 +31,6 @@ const SERVER: &str = "/var/lib/dsi/server/server.pem";
 
 /// Why a node has not left.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LeaveError {
     /// The caller is not root, or is confined.
     #[error("only root can make a node leave, and not from a zone or a container")]
@@ -96,7 +95,6 @@ impl LeaveError {
 
 /// What `smd leave` has done, and what is left.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// Whether it has unloaded the module.
     pub unloaded: bool,

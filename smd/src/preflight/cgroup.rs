@@ -11,7 +11,6 @@ const FIX: &str = "boot with systemd.unified_cgroup_hierarchy=1";
 
 /// A feature that a policy needs, and that this machine lacks.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum MissingFeature {
     /// Every process is in the root of the unified hierarchy, so the selected ones would run in `default`.
     #[error(

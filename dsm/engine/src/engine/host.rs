@@ -92,7 +92,6 @@ pub const fn required_prefix(address: Address) -> Option<u8> {
 
 /// An entry of the module's table, as `hosts-set` and `hosts-get` pass it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KnownHost {
     /// The ScID of the zone that may use the address.
     pub zone: u32,

@@ -62,7 +62,6 @@ pub fn from_name(name: &str) -> Option<u8> {
 
 /// The other end of a zone's packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Far {
     /// An address outside the cluster.
     Outside(Address),
@@ -74,7 +73,6 @@ pub enum Far {
 
 /// Which end opens an association with a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Opener {
     /// The zone, which must be in a rule's `from`.
     Zone,

@@ -136,7 +136,6 @@ named_enum! {
 named_enum! {
     /// The class of an audit event. It has every [`Class`] under the same number and name, and the
     /// classes that were added after `Class` was released.
-    #[non_exhaustive]
     AuditClass {
         /// A process uses a socket.
         Socket = "socket",

@@ -17,7 +17,6 @@ const SNID: usize = 32;
 
 /// What the signers have signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Release {
     /// The UUID of the node's cluster.
     pub cluster: [u8; 16],
@@ -29,7 +28,6 @@ pub struct Release {
 
 /// Why a release is not valid on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReleaseError {
     /// The bytes are not a release.
     Malformed,

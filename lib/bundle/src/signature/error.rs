@@ -2,7 +2,6 @@
 
 /// Why a signature could not be made or was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SignatureError {
     /// There is no signature at all.
     #[error(

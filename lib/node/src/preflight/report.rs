@@ -7,7 +7,6 @@ use serde::Serialize;
 /// What a finding means for the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Severity {
     /// The machine cannot be a node.
     Obstacle,
@@ -19,7 +18,6 @@ pub enum Severity {
 
 /// The result of a check that did not pass.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// How serious the finding is for the machine.
     pub severity: Severity,
@@ -33,7 +31,6 @@ pub struct Finding {
 
 /// The result of all checks.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// Whether the machine can be a node, because no finding is an obstacle.
     pub ready: bool,

@@ -15,7 +15,6 @@ const LEN: usize = 24;
 
 /// Why the TPM has no version for this cluster.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecordError {
     /// The index is missing, or the TPM is unavailable.
     #[error(transparent)]

@@ -14,7 +14,6 @@ use crate::store::directory::Directory;
 
 /// Why a server has given no answer.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MembershipError {
     /// The node's files are missing or damaged.
     #[error(transparent)]

@@ -247,7 +247,6 @@ impl Tracker {
                     id,
                     scid: zone,
                     address,
-                    ..
                 }))) if !self.waiters.contains_key(&id) => {
                     let asked = SystemTime::now();
                     questions.push((

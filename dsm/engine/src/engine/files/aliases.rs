@@ -4,7 +4,6 @@
 
 /// What a record says about its three texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[repr(u8)]
 pub enum Note {
     /// A listed path leads through symbolic links to a target. The third text is `?` if it may lead further.
@@ -41,7 +40,6 @@ impl Note {
 
 /// One finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Record<'a> {
     note: Note,
     texts: [&'a [u8]; 3],

@@ -6,7 +6,6 @@ use super::path::is_within;
 
 /// What a built-in path holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Area {
     /// DSI's own keys and configuration, which are closed to every zone.
     Dsi,

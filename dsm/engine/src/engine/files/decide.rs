@@ -16,7 +16,6 @@ use super::trie::Memory;
 
 /// What a process does with a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Access {
     /// It reads a file, or lists a directory.
     Read,
@@ -39,7 +38,6 @@ impl Access {
 
 /// A zone's access to a file.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Request {
     /// The zone of the process.
     pub zone: ScId,
@@ -66,7 +64,6 @@ impl Request {
 
 /// Who has created something in a shared place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Creator {
     /// It is about to be created, in a directory that is open to all.
     Nobody,
@@ -80,7 +77,6 @@ pub enum Creator {
 
 /// Which rule a confined zone needs for a file that is closed by its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Closure {
     /// It is an ordinary file.
     None,
@@ -133,7 +129,6 @@ pub trait Object {
 
 /// An ordinary file that a process on the host is about to create.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct NewFile;
 
 impl Object for NewFile {
@@ -156,7 +151,6 @@ impl Object for NewFile {
 
 /// The decision on a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FileDecision {
     /// The result. A private path gives [`Reason::DeniedByRule`], with rule 0 if it is one of DSI's own.
     pub decision: Decision,

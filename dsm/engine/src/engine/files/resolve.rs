@@ -18,7 +18,6 @@ pub const ACCOUNTS: &core::ffi::CStr = c"/etc/passwd";
 
 /// What a path is, if its last name is not followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Component {
     /// A directory.
     Directory,
@@ -47,7 +46,6 @@ pub(super) enum End {
 }
 
 /// Resolves paths with `inspect`, which writes a link's target to its buffer, and passes its findings to `emit`.
-#[non_exhaustive]
 pub struct Resolver<'t, M: Memory, I, O> {
     pub(super) tree: &'t Tree<M>,
     inspect: I,

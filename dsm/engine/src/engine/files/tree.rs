@@ -11,7 +11,6 @@ use super::trie::{with_room, Full, Memory, Trie, ROOT};
 
 /// The value of `files` on a zone, from the most to the least permissive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum FileMode {
     /// The zone is kept only from private paths.
     #[default]

@@ -49,7 +49,6 @@ const OUTSIDE: u64 = 1 << 47;
 
 /// Which end of its connection a socket is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Role {
     /// The connection is older than the module.
     Unknown,
@@ -61,7 +60,6 @@ pub enum Role {
 
 /// A label that has been verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Verified {
     /// The label.
     pub seal: Seal,
@@ -82,7 +80,6 @@ impl Verified {
 
 /// What a segment leaves with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Labelling {
     /// A label that covers its addresses and ports, and these sequence numbers if there are any.
     Label(Option<Start>),
@@ -95,7 +92,6 @@ pub enum Labelling {
 
 /// Whose bare segments are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Unlabelled {
     /// The bound peer's.
     Peer,
@@ -105,7 +101,6 @@ pub enum Unlabelled {
 
 /// A segment comes from another sender than the one that its connection is bound to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OtherPeer;
 
 /// A [`Connection`] at one moment. It is read before anything that a verdict depends on.

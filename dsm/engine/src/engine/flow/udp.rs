@@ -21,7 +21,6 @@ pub type Endpoint = (Address, u16);
 
 /// Which end of a flow the local socket is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Side {
     /// It has sent first.
     Client,
@@ -31,7 +30,6 @@ pub enum Side {
 
 /// What a socket does with a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Event {
     /// It sends one.
     Send,
@@ -227,7 +225,6 @@ impl UdpFlow {
 
 /// What becomes of a flow in the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fate {
     /// It stays.
     Kept,

@@ -5,7 +5,6 @@ use super::super::flow::tcp::Role;
 
 /// The first chunk of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Chunk {
     /// An INIT, with which a client asks for an association.
     Init,

@@ -207,7 +207,7 @@ fn the_fast_path_leaves_temporary_names_and_unknown_mounts_alone() {
     let allows = |device, path: &str| {
         let (words, read) = (Words::of(path.as_bytes()), Access::Read);
         let at = places.at(&tree, device, words.as_slice());
-        at.allows(Request::new(WEB, read, Moment::FIRST), &NewFile::default())
+        at.allows(Request::new(WEB, read, Moment::FIRST), &NewFile)
     };
     for stem in (1..20).map(|len| format!("/{}", "x".repeat(len))) {
         for suffix in [".1.tmp", ".1.bak", ".oldbin"] {

@@ -84,8 +84,6 @@ fn places(tree: &Tree<Heap>, table: &str, found: &[u8]) -> Places<Heap> {
 fn permits(tree: &Tree<Heap>, zone: ScId, at: &impl Location) -> [bool; 2] {
     [Access::Read, Access::Write].map(|access| {
         let request = Request::new(zone, access, Moment::FIRST);
-        tree.decide(&request, at, &NewFile::default())
-            .decision
-            .permit
+        tree.decide(&request, at, &NewFile).decision.permit
     })
 }

@@ -220,7 +220,7 @@ fn execute_adds_reading_and_running_and_takes_nothing_away() {
     let reasons = |path: &str| {
         [Access::Read, Access::Write, Access::Execute].map(|access| {
             let at = tree.locate(path.as_bytes());
-            tree.decide(&Request::new(WEB, access, NOW), &at, &NewFile::default())
+            tree.decide(&Request::new(WEB, access, NOW), &at, &NewFile)
                 .decision
                 .reason
         })

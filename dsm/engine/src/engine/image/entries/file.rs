@@ -9,7 +9,6 @@ use super::super::super::ids::ScId;
 
 /// What a [`FileEntry`] says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 #[repr(u8)]
 pub enum FileRole {
     /// The zone may read and write the path, and other zones may not.
@@ -99,7 +98,6 @@ impl FileRole {
 
 /// A record of the section of file rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FileEntry<'a> {
     /// The zone, or [`Self::EVERY_ZONE`].
     pub zone: ScId,
