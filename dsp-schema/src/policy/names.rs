@@ -26,8 +26,8 @@ pub struct RuleName {
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Names {
     contexts: BTreeMap<u32, String>,
-    /// The ranges of zones by their first ScID, each with its last ScID and its name.
-    ranges: BTreeMap<u32, (u32, String)>,
+    /// The ranges of zones by their first ScID, each with its last ScID.
+    ranges: BTreeMap<u32, u32>,
     nodes: BTreeMap<u32, String>,
     rules: Vec<RuleName>,
     #[serde(skip)]
@@ -52,10 +52,7 @@ impl Policy {
         let hosts = self.host_rules();
         Names {
             contexts: single.iter().map(|c| (c.scid.0, c.name.clone())).collect(),
-            ranges: ranges
-                .iter()
-                .map(|c| (c.scid.0, (c.last.0, c.name.clone())))
-                .collect(),
+            ranges: ranges.iter().map(|c| (c.scid.0, c.last.0)).collect(),
             nodes: self
                 .nodes
                 .iter()
@@ -85,15 +82,10 @@ impl Names {
         }
     }
 
-    /// The name of the range that a ScID is in.
-    fn range(&self, scid: u32) -> Option<&str> {
-        let (_, (last, name)) = self.ranges.range(..=scid).next_back()?;
-        (scid <= *last).then_some(name)
-    }
-
     /// Whether there is such a ScID: reserved, or declared by itself or in a range.
     pub fn declares(&self, scid: u32) -> bool {
-        self.context(scid).is_some() || self.range(scid).is_some()
+        let range = self.ranges.range(..=scid).next_back();
+        self.context(scid).is_some() || range.is_some_and(|(_, last)| scid <= *last)
     }
 
     /// How the policy language spells a ScID: by name, or by number if it has none.
