@@ -96,9 +96,13 @@ impl Server {
             clock.clone(),
             metrics.clone(),
         );
-        let audit = Audit::start(&config.directory, &config.audit, metrics.clone())
-            .map_err(StartError::Audit)?
-            .with_history(history.clone());
+        let audit = Audit::start(
+            &config.directory,
+            &config.audit,
+            history.clone(),
+            metrics.clone(),
+        )
+        .map_err(StartError::Audit)?;
         let cluster = store.state().cluster().uuid;
         let shared: Arc<dyn Store> = store.clone();
         let context = Context {

@@ -80,8 +80,8 @@ async fn event_waits_for_its_sender_and_only_the_senders_node_names_it() {
         ring: 9,
         file_bytes: 1 << 20,
     };
-    let audit = Audit::start(directory.path(), &limits, Arc::default()).unwrap();
-    let audit = audit.with_history(History::open(directory.path()));
+    let history = History::open(directory.path());
+    let audit = Audit::start(directory.path(), &limits, history, Arc::default()).unwrap();
     let mut tail = audit.subscribe(TailAuditRequest::default()).unwrap();
     let earlier = batch(1, Vec::new(), Vec::new());
     audit.take(1, "sender", earlier).await.unwrap();

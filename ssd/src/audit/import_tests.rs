@@ -22,8 +22,8 @@ fn start(directory: &Path) -> (Audit, History) {
         file_bytes: 1 << 30,
     };
     let history = History::open(directory);
-    let audit = Audit::start(directory, &limits, Arc::default()).unwrap();
-    (audit.with_history(history.clone()), history)
+    let audit = Audit::start(directory, &limits, history.clone(), Arc::default()).unwrap();
+    (audit, history)
 }
 
 async fn take(audit: &Audit, serial: usize) {

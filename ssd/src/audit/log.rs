@@ -99,15 +99,16 @@ pub struct Audit {
     /// Limits the number of concurrent readers of the stored events.
     reading: Arc<Semaphore>,
     owners: Arc<Owners>,
-    history: Option<History>,
+    history: History,
     metrics: Arc<Metrics>,
 }
 
 impl Audit {
-    /// Starts the audit log, with its file in `directory`.
+    /// Starts the audit log, with its file in `directory`. It stores events and flows in `history`.
     pub fn start(
         directory: &Path,
         limits: &AuditLimits,
+        history: History,
         metrics: Arc<Metrics>,
     ) -> io::Result<Self> {
         let unimported = AuditFiles::pending(directory);
@@ -126,16 +127,9 @@ impl Audit {
             unimported: Arc::new(Mutex::new(unimported)),
             reading: Arc::new(Semaphore::new(MAX_READING)),
             owners: Arc::default(),
-            history: None,
+            history,
             metrics,
         })
-    }
-
-    /// Stores events and flows in `history`, and reads the events from there. Without a history, there is only the file.
-    #[must_use]
-    pub fn with_history(mut self, history: History) -> Self {
-        self.history = Some(history);
-        self
     }
 
     /// Receives and stores a node's batch.
@@ -153,8 +147,7 @@ impl Audit {
     /// Receives a node's audit batch without waiting. Other nodes' events may be
     /// waiting for the owners of ports in this batch, so it must not queue behind the node's earlier batches.
     pub(crate) fn receive(&self, snid: SnId, mut batch: AuditBatch) -> Received {
-        let now_ms = self.history.as_ref().map_or(i64::MAX, History::now_ms);
-        let (report, owners) = report::split(snid, &mut batch, now_ms);
+        let (report, owners) = report::split(snid, &mut batch, self.history.now_ms());
         if let Some(owners) = owners {
             self.owners.insert(snid, owners);
         }
@@ -200,9 +193,7 @@ impl Audit {
             room.send(Job { events, written });
         }
         // The history drops duplicate batches, even those from another leader, and logs its own failures.
-        while let Some(history) = &self.history
-            && history.take(&report).await.is_err()
-        {
+        while self.history.take(&report).await.is_err() {
             tokio::time::sleep(stored::RETRY).await;
         }
         done.await.map_err(|_| Ended)
@@ -210,9 +201,7 @@ impl Audit {
 
     /// Records an event that the server itself raises. The file misses it if its queue is full.
     pub fn note(&self, event: AuditEvent) {
-        if let Some(history) = &self.history {
-            history.note(event.clone());
-        }
+        self.history.note(event.clone());
         let events = vec![event];
         self.metrics.audit_events.inc();
         let mut shared = self.shared.lock();
@@ -281,13 +270,10 @@ impl Audit {
     ///
     /// # Errors
     /// There are too many concurrent readers, or the events cannot be read.
-    pub fn read(&self, mut visit: impl FnMut(AuditEvent) -> bool) -> Result<(), HistoryError> {
+    pub fn read(&self, visit: impl FnMut(AuditEvent) -> bool) -> Result<(), HistoryError> {
         let _place = self.reading.try_acquire().map_err(|_| HistoryError::Busy)?;
         self.finish_import()?;
-        Ok(match &self.history {
-            Some(history) => history.each_event(visit).map_err(io::Error::other),
-            None => AuditFiles::open(&self.directory)?.each(|event| Ok(visit(event))),
-        }?)
+        Ok(self.history.each_event(visit).map_err(io::Error::other)?)
     }
 
     /// Looks up an event in the history. Blocks.
@@ -297,8 +283,7 @@ impl Audit {
     pub fn find(&self, id: &str) -> Result<Option<AuditEvent>, HistoryError> {
         let _place = self.reading.try_acquire().map_err(|_| HistoryError::Busy)?;
         self.finish_import()?;
-        let found = self.history.as_ref().map_or(Ok(None), |it| it.event(id));
-        Ok(found.map_err(io::Error::other)?)
+        Ok(self.history.event(id).map_err(io::Error::other)?)
     }
 
     /// Imports the audit files of an earlier release, and retries until that succeeds. Only a leader runs this.
@@ -317,17 +302,14 @@ impl Audit {
 
     /// Blocks until the audit files of an earlier release are imported, so that no reader misses their events.
     fn finish_import(&self) -> io::Result<()> {
-        let Some(history) = &self.history else {
-            return Ok(());
-        };
         // Replacing a damaged history makes the files pending again.
-        history.wait_until_open().map_err(io::Error::other)?;
+        self.history.wait_until_open().map_err(io::Error::other)?;
         let mut unimported = self.unimported.lock();
         *unimported = unimported
             .take()
             .or_else(|| AuditFiles::pending(&self.directory));
         if let Some(files) = &*unimported {
-            files.import(history, &self.directory)?;
+            files.import(&self.history, &self.directory)?;
             *unimported = None;
         }
         Ok(())
@@ -336,16 +318,17 @@ impl Audit {
     /// Replaces the recent events in memory with the newest of the history. A new leader does this, so that a replay
     /// includes the events that other leaders have received.
     pub(crate) async fn reload_recent(&self) {
-        let Some(history) = &self.history else {
-            return;
-        };
         let limit = {
             let mut shared = self.shared.lock();
             shared.ring.clear();
             shared.limit
         };
         loop {
-            match history.blocking(move |it| it.newest_events(limit)).await {
+            match self
+                .history
+                .blocking(move |it| it.newest_events(limit))
+                .await
+            {
                 Ok(events) => return self.shared.lock().prepend(events),
                 // The history logs its own failures.
                 Err(_) => tokio::time::sleep(stored::RETRY).await,

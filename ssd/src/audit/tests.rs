@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::Write as _;
+use std::path::Path;
 use std::sync::Arc;
 
 use dsi_api::audit::CERTIFICATE;
@@ -10,10 +11,11 @@ use dsi_api::v1::{AuditBatch, AuditEvent, ProcessContext, TailAuditRequest};
 use dsi_engine::Reason;
 use tokio::sync::mpsc;
 
+use super::import::AuditFiles;
 use super::log::{MAX_READERS, READER_QUEUE};
 use super::sanitize::{MAX_TEXT, sanitize_text};
 use super::{Audit, AuditLimits};
-use crate::metrics::Metrics;
+use crate::history::History;
 use crate::state::SnId;
 
 fn tail(replay: u32, node_snid: SnId) -> TailAuditRequest {
@@ -26,12 +28,7 @@ fn tail(replay: u32, node_snid: SnId) -> TailAuditRequest {
 
 #[tokio::test]
 async fn flood_drops_no_alarm_and_each_reader_gets_the_events_matching_its_filter() {
-    let directory = tempfile::tempdir().unwrap();
-    let limits = AuditLimits {
-        ring: 1,
-        file_bytes: 1 << 20,
-    };
-    let audit = Audit::start(directory.path(), &limits, Arc::default()).unwrap();
+    let (_directory, audit) = audit(1, 1 << 20);
     let [mut all, mut alarms, mut zone] =
         [(false, None), (true, None), (false, Some(20))].map(|(alarms, scid)| {
             audit
@@ -63,12 +60,7 @@ async fn flood_drops_no_alarm_and_each_reader_gets_the_events_matching_its_filte
 
 #[tokio::test]
 async fn node_cannot_raise_a_server_alarm() {
-    let directory = tempfile::tempdir().unwrap();
-    let limits = AuditLimits {
-        ring: 2,
-        file_bytes: 1 << 20,
-    };
-    let audit = Audit::start(directory.path(), &limits, Arc::default()).unwrap();
+    let (_directory, audit) = audit(2, 1 << 20);
     let mut all = audit.subscribe(tail(0, 0)).unwrap();
     let alarm = AuditEvent {
         class: CERTIFICATE.into(),
@@ -101,9 +93,15 @@ fn event(id: usize) -> AuditEvent {
 
 fn audit(ring: usize, file_bytes: u64) -> (tempfile::TempDir, Audit) {
     let directory = tempfile::tempdir().unwrap();
-    let limits = AuditLimits { ring, file_bytes };
-    let audit = Audit::start(directory.path(), &limits, Metrics::new().0).unwrap();
+    let (audit, _) = start(directory.path(), ring, file_bytes);
     (directory, audit)
+}
+
+fn start(directory: &Path, ring: usize, file_bytes: u64) -> (Audit, History) {
+    let limits = AuditLimits { ring, file_bytes };
+    let history = History::open(directory);
+    let audit = Audit::start(directory, &limits, history.clone(), Arc::default()).unwrap();
+    (audit, history)
 }
 
 fn ids(events: &mut mpsc::Receiver<AuditEvent>) -> Vec<String> {
@@ -204,18 +202,19 @@ async fn batch_is_in_the_file_when_it_is_taken_and_only_once() {
 }
 
 #[tokio::test]
-async fn read_without_a_history_returns_both_files_oldest_first_and_skips_a_torn_line() {
+async fn both_files_are_read_oldest_first_and_a_torn_line_is_skipped() {
     let (directory, audit) = audit(1, 1);
     for id in 0..4 {
         take(&audit, 1, 1 + id as u64, [id]).await;
     }
+    let files = || AuditFiles::open(directory.path()).unwrap();
     let read = || {
         let mut ids = Vec::new();
-        audit
-            .read(|event| {
+        files()
+            .each(|event| {
                 assert_eq!((event.node_snid, event.node_name.as_str()), (1, "n"));
                 ids.push(event.id);
-                true
+                Ok(true)
             })
             .unwrap();
         ids
@@ -234,10 +233,10 @@ async fn read_without_a_history_returns_both_files_oldest_first_and_skips_a_torn
     assert_eq!(read(), all);
 
     let mut first = Vec::new();
-    audit
-        .read(|event| {
+    files()
+        .each(|event| {
             first.push(event.id);
-            false
+            Ok(false)
         })
         .unwrap();
     assert_eq!(first, all[..1], "a reader gets no more than its limit");
@@ -362,7 +361,7 @@ async fn file_is_rotated_when_it_is_full() {
     let read = |name| std::fs::read_to_string(directory.path().join(name)).unwrap();
     assert!(read("audit.jsonl").contains("\"id\":\"2\""));
     assert!(read("audit.jsonl.1").contains("\"id\":\"1\""));
-    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 2);
+    assert!(!directory.path().join("audit.jsonl.2").exists());
 }
 
 #[tokio::test]
@@ -380,8 +379,7 @@ async fn events_of_a_node_restored_to_an_earlier_state_are_accepted() {
 
 #[tokio::test]
 async fn history_keeps_a_loss_apart_from_the_denial_that_shows_it() {
-    let (directory, audit) = audit(10, 1 << 20);
-    let audit = audit.with_history(crate::history::History::open(directory.path()));
+    let (_directory, audit) = audit(10, 1 << 20);
     let batch = AuditBatch {
         events: vec![event(1)],
         dropped: 600,
@@ -449,9 +447,8 @@ async fn removed_file_is_created_again() {
 
 #[tokio::test(start_paused = true)]
 async fn batch_is_not_acknowledged_while_the_history_cannot_store_it() {
-    let (directory, audit) = audit(1, 1 << 20);
-    let history = crate::history::History::open(directory.path());
-    let audit = audit.with_history(history.clone());
+    let directory = tempfile::tempdir().unwrap();
+    let (audit, history) = start(directory.path(), 1, 1 << 20);
     take(&audit, 1, 1, [0]).await;
     history.close();
     let hour = std::time::Duration::from_secs(60 * 60);

@@ -204,6 +204,7 @@ impl PendingDelivery {
             ring: 1,
             file_bytes: 1 << 20,
         };
+        let history = crate::history::History::open(directory.path());
         let context = Context {
             vitals: Default::default(),
             introductions: Arc::default(),
@@ -225,8 +226,8 @@ impl PendingDelivery {
             managers: ManagerRegistry::new(metrics.clone()),
             key_lease: Duration::ZERO,
             fail_safe_ports: Arc::default(),
-            audit: Audit::start(directory.path(), &limits, metrics).unwrap(),
-            history: crate::history::History::open(directory.path()),
+            audit: Audit::start(directory.path(), &limits, history.clone(), metrics).unwrap(),
+            history,
             clock,
         };
         let (outgoing, received) = mpsc::channel(OUT_QUEUE);
