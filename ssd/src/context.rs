@@ -52,7 +52,7 @@ pub struct Context {
     pub trust_domains: Publisher,
     /// How long nodes accept each other's labels when they reach no server; zero means no limit.
     pub key_lease: Duration,
-    /// The TCP ports that the nodes' perimeters leave open.
+    /// The TCP ports that no policy may cut off, and that the nodes' perimeters leave open.
     pub fail_safe_ports: Arc<[u16]>,
     /// The cluster's audit log.
     pub audit: Audit,

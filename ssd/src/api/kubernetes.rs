@@ -1,5 +1,6 @@
 //! The `Kubernetes` gRPC service: shows and changes the cluster's Kubernetes settings.
 
+use dsi_api::network::parse;
 use dsi_api::v1::{self, kubernetes_server};
 use dsi_engine::Image;
 use ipnet::IpNet;
@@ -11,7 +12,7 @@ use super::status::invalid;
 use crate::context::Context;
 use crate::state::State;
 use crate::state::kubernetes::Kubernetes;
-use crate::state::network::{is_usable, parse};
+use crate::state::network::is_usable;
 
 const MAX_SERVICE_RANGES: usize = 16;
 

@@ -89,9 +89,7 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
             AdministratorsRejection::LastOfficer { .. } => Status::failed_precondition(message),
         },
         Rejection::Network(rejection) => match rejection {
-            NetworkRejection::Syntax(_)
-            | NetworkRejection::HostBits(_)
-            | NetworkRejection::Unusable(_)
+            NetworkRejection::Unusable(_)
             | NetworkRejection::NotAnAddress(_)
             | NetworkRejection::LabelOption(_)
             | NetworkRejection::Ports { .. }

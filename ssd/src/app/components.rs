@@ -76,7 +76,6 @@ pub(super) struct Components {
     pub(super) context: Context,
     pub(super) store: Arc<GroupStore>,
     pub(super) metrics: Arc<Metrics>,
-    pub(super) fail_safe_ports: Vec<u16>,
     pub(super) node_certificates: Duration,
     pub(super) alarms: AlarmStore,
     pub(super) detection: DetectionSettings,
@@ -232,7 +231,6 @@ impl Components {
             metrics: self.metrics.clone(),
             ca: self.ca.subscribe(),
             checker: self.checker.clone(),
-            fail_safe_ports: self.fail_safe_ports.clone(),
             started_unix_ms: self.context.clock.unix_ms(),
             shutdown: shutdown.clone(),
         }

@@ -141,7 +141,6 @@ impl Server {
             context,
             store,
             metrics,
-            fail_safe_ports: config.fail_safe_ports.clone(),
             node_certificates: config.node_certificates,
         };
         Ok(Self {

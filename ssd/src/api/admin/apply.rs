@@ -249,7 +249,7 @@ impl AdminService {
         self.check_nodes_support(&accepted, canary, force)
             .await
             .map_err(|status| refused("format", status))?;
-        if !force && !self.fail_safe_ports.is_empty() {
+        if !force && !self.context.fail_safe_ports.is_empty() {
             accepted = self.hold_open(accepted).await.map_err(check)?;
         }
         Ok((accepted, way_back))
@@ -301,7 +301,7 @@ impl AdminService {
         let files = self.context.store.policy_files(version).await;
         let in_force = files.map_err(|error| Status::internal(error.to_string()))?;
         let in_force = in_force.map(|files| (version, files));
-        let ports = self.fail_safe_ports.clone();
+        let ports = self.context.fail_safe_ports.clone();
         let now = u64::try_from(self.context.clock.unix_ms() / 1000).unwrap_or(0);
         tokio::task::spawn_blocking(move || {
             policy_check::hold_open(&accepted, in_force, &ports, now).map(|()| accepted)

@@ -55,6 +55,7 @@ impl AdminService {
             node_networks: self.node_networks(&state),
             journal_head: state.journal().to_string(),
             fail_safe_ports: self
+                .context
                 .fail_safe_ports
                 .iter()
                 .copied()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use dsi_api::v1;
+use dsi_api::{network, v1};
 use ipnet::IpNet;
 use tonic::{Request, Response, Status};
 
@@ -14,7 +14,7 @@ use crate::api::authz::AdminAction;
 use crate::api::status::{invalid, status_of_rejection, unexpected};
 use crate::distribution::format_check::listed;
 use crate::state::network::{
-    self, Network, NetworkCommand, NetworkEdit, NetworkRejection, Settings, SettingsEdit, Transport,
+    Network, NetworkCommand, NetworkEdit, NetworkRejection, Settings, SettingsEdit, Transport,
 };
 use crate::state::{Command, Node, Outcome, Rejection, SnId, State, format};
 
@@ -82,7 +82,7 @@ fn parse(texts: &[String]) -> Result<Vec<IpNet>, Status> {
         )));
     }
     let nets = texts.iter().map(|text| network::parse(text));
-    nets.collect::<Result<_, _>>().map_err(rejected)
+    nets.collect::<Result<_, _>>().map_err(invalid)
 }
 
 impl AdminService {

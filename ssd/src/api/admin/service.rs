@@ -19,8 +19,6 @@ pub struct AdminService {
     pub ca: ca::Current,
     /// Verifies submitted policies.
     pub checker: Arc<PolicyChecker>,
-    /// TCP ports that no policy may cut off.
-    pub fail_safe_ports: Vec<u16>,
     /// When the server started.
     pub started_unix_ms: i64,
     /// Ends streams when the server stops.

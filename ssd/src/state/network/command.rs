@@ -1,6 +1,5 @@
 //! The commands that change the network state, and why they are rejected.
 
-use dsi_api::network::PrefixError;
 use dsi_engine::network::MAX_NETWORKS;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -99,12 +98,6 @@ pub enum NetworkRejection {
         "a node can have at most {MAX_ADDRESSES_OF_OLD_SERVERS} addresses until every server has been upgraded"
     )]
     TooManyForOldServers,
-    /// The text is not an address or network.
-    #[error("{}", PrefixError::Syntax(.0.clone()))]
-    Syntax(String),
-    /// The text has a prefix length and host bits, so it could mean an address or its network.
-    #[error("{}", PrefixError::HostBits(*.0))]
-    HostBits(IpNet),
     /// The address or network is not usable for a node.
     #[error("a node cannot have {}: it must be unicast, and neither loopback, link-local nor wider than /8", text(*.0))]
     Unusable(IpNet),

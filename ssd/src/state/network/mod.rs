@@ -14,7 +14,7 @@ mod settings;
 pub(crate) use blocked::FormerNode;
 pub(crate) use command::{NetworkCommand, NetworkEdit, NetworkRejection, SettingsEdit};
 pub(crate) use dsi_api::network::{Transport, is_host, text};
-pub(crate) use prefixes::{PrefixMap, is_usable, parse};
+pub(crate) use prefixes::{PrefixMap, is_usable};
 pub(crate) use report::{NodeReport, Reported, TunnelReport};
 pub(crate) use settings::Settings;
 

@@ -3,21 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use dsi_api::network::{self, PrefixError};
 use ipnet::IpNet;
-
-use super::NetworkRejection;
-
-/// Reads an address, or a network whose host bits are zero.
-///
-/// # Errors
-/// The text is not an address or network, or has host bits set.
-pub(crate) fn parse(text: &str) -> Result<IpNet, NetworkRejection> {
-    network::parse(text).map_err(|error| match error {
-        PrefixError::Syntax(text) => NetworkRejection::Syntax(text),
-        PrefixError::HostBits(net) => NetworkRejection::HostBits(net),
-    })
-}
 
 /// Whether other nodes can reach a node at this address, or in this network.
 pub(crate) fn is_usable(net: IpNet) -> bool {

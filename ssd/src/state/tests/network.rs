@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use dsi_api::network::parse;
 use dsi_engine::network::MAX_NETWORKS;
 use ipnet::IpNet;
 use proptest::prelude::*;
@@ -10,7 +11,7 @@ use proptest::prelude::*;
 use super::{NOW, create, hold, join, members, run};
 use crate::state::network::{
     NetworkCommand, NetworkEdit, NetworkRejection, NodeReport, Refusal, Reported, SettingsEdit,
-    Transport, Tunnel, TunnelReport, parse, text,
+    Transport, Tunnel, TunnelReport, text,
 };
 use crate::state::{Command, Outcome, Rejection, SnId, State};
 
