@@ -6,6 +6,7 @@ mod history;
 pub mod identity;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ pub use dsi_bootstrap::directory::{
     CA, CA_KEY, CONFIG, DEFAULT_DIRECTORY, SERVER, SERVER_KEY, STORE,
 };
 use dsi_daemon::config::{ConfigError, MetricsSetting, Off, Sources};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de::Error as _};
 
 use self::detection::DetectionSettings;
 use self::export::{ExportConfig, Exports};
@@ -79,7 +80,8 @@ struct File {
     fail_safe_ports: Vec<u16>,
     /// The lifetime of node certificates, as a duration from `"2m"` to `"365d"`. A manager renews its certificate after
     /// half of this time. Default: `"90d"`.
-    node_certificates: Validity,
+    #[serde(deserialize_with = "validity")]
+    node_certificates: Duration,
     /// How long a node that reaches no server continues to accept the labels of other nodes, as a duration of at least
     /// `"10m"`, or `false` for no limit. It bounds how long a removed node can talk to nodes that it has cut off from
     /// the servers. Default: `"30d"`.
@@ -91,7 +93,8 @@ struct File {
     /// The interval between the leader's heartbeats to the other servers, as a duration from `"1s"` to `"3s"`. Each
     /// reply must arrive within this time, so raise it for slow links or machines. Failover takes under two
     /// intervals. Use the same value on all servers and on the arbiter. Default: `"1s"`.
-    heartbeat: Heartbeat,
+    #[serde(deserialize_with = "heartbeat")]
+    heartbeat: Duration,
     /// The limits of the events in memory and of their copy in `audit.jsonl`.
     audit: AuditSection,
     /// The limits of the history of flows, events and alarms.
@@ -104,26 +107,10 @@ struct File {
     export: Exports,
 }
 
-/// The lifetime of a certificate, such as `90d` or `10m`.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(try_from = "String")]
-struct Validity(Duration);
-
-impl TryFrom<String> for Validity {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        match humantime::parse_duration(&text) {
-            Ok(time) if (MIN_CERTIFICATE_LIFETIME..=dsi_pki::LEAF_VALIDITY).contains(&time) => {
-                Ok(Self(time))
-            }
-            Ok(_) => Err(
-                "the lifetime of node certificates must be between 2 minutes and 365 days"
-                    .to_owned(),
-            ),
-            Err(error) => Err(no_time(&text, "90d", &error)),
-        }
-    }
+fn validity<'de, D: Deserializer<'de>>(value: D) -> Result<Duration, D::Error> {
+    let range = MIN_CERTIFICATE_LIFETIME..=dsi_pki::LEAF_VALIDITY;
+    let rule = "the lifetime of node certificates must be between 2 minutes and 365 days";
+    duration(value, range, "90d", rule)
 }
 
 /// `key_lease = "30d"` or `key_lease = false`.
@@ -152,28 +139,27 @@ impl TryFrom<String> for Lease {
     }
 }
 
-/// The interval between heartbeats, such as `2s`.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(try_from = "String")]
-struct Heartbeat(Duration);
-
-impl TryFrom<String> for Heartbeat {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        match humantime::parse_duration(&text) {
-            Ok(time) if (HEARTBEAT..=MAX_HEARTBEAT).contains(&time) => Ok(Self(time)),
-            Ok(_) => Err("`heartbeat` must be between 1 and 3 seconds".to_owned()),
-            Err(error) => Err(no_time(&text, "1s", &error)),
-        }
-    }
+fn heartbeat<'de, D: Deserializer<'de>>(value: D) -> Result<Duration, D::Error> {
+    let rule = "`heartbeat` must be between 1 and 3 seconds";
+    duration(value, HEARTBEAT..=MAX_HEARTBEAT, "1s", rule)
 }
 
-fn no_time(text: &str, example: &str, error: &humantime::DurationError) -> String {
-    format!(
-        "invalid duration `{}`: {error}; expected a value such as `{example}`",
-        text.escape_debug()
-    )
+/// Reads a duration such as `example`. If it is outside `range`, the error is `rule`.
+fn duration<'de, D: Deserializer<'de>>(
+    value: D,
+    range: impl RangeBounds<Duration>,
+    example: &str,
+    rule: &str,
+) -> Result<Duration, D::Error> {
+    let text = String::deserialize(value)?;
+    match humantime::parse_duration(&text) {
+        Ok(time) if range.contains(&time) => Ok(time),
+        Ok(_) => Err(D::Error::custom(rule)),
+        Err(error) => Err(D::Error::custom(format!(
+            "invalid duration `{}`: {error}; expected a value such as `{example}`",
+            text.escape_debug()
+        ))),
+    }
 }
 
 /// The `[audit]` table of `ssd.toml`.
@@ -193,10 +179,10 @@ impl Default for File {
             listen: default_listen(dsi_api::DEFAULT_PORT),
             metrics: MetricsSetting::At(SocketAddr::from(DEFAULT_METRICS)),
             fail_safe_ports: DEFAULT_FAIL_SAFE.to_vec(),
-            node_certificates: Validity(dsi_pki::MANAGER_VALIDITY),
+            node_certificates: dsi_pki::MANAGER_VALIDITY,
             key_lease: LeaseSetting::For(Lease(DEFAULT_LEASE)),
             keys_in_advance: KEYS_IN_ADVANCE,
-            heartbeat: Heartbeat(HEARTBEAT),
+            heartbeat: HEARTBEAT,
             audit: AuditSection::default(),
             history: HistorySection::default(),
             detection: DetectionSettings::default(),
@@ -275,13 +261,13 @@ impl Config {
             listen: overrides.listen.unwrap_or(settings.listen),
             metrics: overrides.metrics.or(settings.metrics.address()),
             fail_safe_ports: settings.fail_safe_ports,
-            node_certificates: settings.node_certificates.0,
+            node_certificates: settings.node_certificates,
             keys_in_advance: settings.keys_in_advance,
             key_lease: match settings.key_lease {
                 LeaseSetting::For(Lease(time)) => time,
                 LeaseSetting::Off(Off) => Duration::ZERO,
             },
-            heartbeat: settings.heartbeat.0,
+            heartbeat: settings.heartbeat,
             detection: settings.detection,
             identity: settings.identity,
             exports: settings.export.0,

@@ -60,12 +60,8 @@ impl Default for DetectionSettings {
 }
 
 fn period<'de, D: Deserializer<'de>>(value: D) -> Result<Duration, D::Error> {
-    let text = String::deserialize(value)?;
-    match humantime::parse_duration(&text) {
-        Ok(time) if (1..=24 * 60 * 60).contains(&time.as_secs()) => Ok(time),
-        Ok(_) => Err(D::Error::custom("must be between 1 second and 1 day")),
-        Err(error) => Err(D::Error::custom(super::no_time(&text, "1m", &error))),
-    }
+    let range = Duration::from_secs(1)..=Duration::from_hours(24);
+    super::duration(value, range, "1m", "must be between 1 second and 1 day")
 }
 
 fn distinct<'de, D: Deserializer<'de>>(value: D) -> Result<u64, D::Error> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsi_pki::zone::{CA_VALIDITY, ROOT_VALIDITY};
-use serde::{Deserialize, Deserializer, de::Error as _};
+use serde::{Deserialize, Deserializer};
 
 const HOUR: u64 = 60 * 60;
 const DAY: u64 = 24 * HOUR;
@@ -46,24 +46,13 @@ impl Default for IdentitySettings {
 }
 
 fn delay<'de, D: Deserializer<'de>>(value: D) -> Result<Duration, D::Error> {
-    within(value, [1, 7 * DAY], "1 second and 7 days")
+    let range = Duration::from_secs(1)..=Duration::from_secs(7 * DAY);
+    super::duration(value, range, "2h", "must be between 1 second and 7 days")
 }
 
 fn lifetime<'de, D: Deserializer<'de>>(value: D) -> Result<Duration, D::Error> {
-    within(value, [HOUR, 3650 * DAY], "1 hour and 3650 days")
-}
-
-fn within<'de, D: Deserializer<'de>>(
-    value: D,
-    [least, most]: [u64; 2],
-    in_words: &str,
-) -> Result<Duration, D::Error> {
-    let text = String::deserialize(value)?;
-    match humantime::parse_duration(&text) {
-        Ok(time) if (least..=most).contains(&time.as_secs()) => Ok(time),
-        Ok(_) => Err(D::Error::custom(format!("must be between {in_words}"))),
-        Err(error) => Err(D::Error::custom(super::no_time(&text, "2h", &error))),
-    }
+    let range = Duration::from_secs(HOUR)..=Duration::from_secs(3650 * DAY);
+    super::duration(value, range, "2h", "must be between 1 hour and 3650 days")
 }
 
 #[cfg(test)]
