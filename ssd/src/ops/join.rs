@@ -162,10 +162,7 @@ fn check(
     let ca_key = Zeroizing::new(response.ca_key_pem);
     let uuid = Uuid::from_slice(&response.cluster_uuid)
         .map_err(|_| JoinError::Answer("the cluster UUID is missing or malformed"))?;
-    let roots_der = match response.roots_der.is_empty() {
-        true => response.ca_der.clone(),
-        false => response.roots_der,
-    };
+    let roots_der = response.roots_der;
     if !dsi_pki::overlap(&roots_der, &token.ca_der) {
         return Err(JoinError::Answer("the CA does not match the token"));
     }

@@ -1,6 +1,6 @@
 //! Quarantines a node, and restores it.
 
-use dsi_api::v1::{self, SetQuarantineProgress, SetQuarantineRequest};
+use dsi_api::v1::{SetQuarantineProgress, SetQuarantineRequest};
 use tonic::{Request, Response, Status};
 
 use super::blocking;
@@ -12,23 +12,13 @@ use crate::state::quarantine::{MAX_REASON, Quarantine};
 use crate::state::{Command, Outcome};
 
 impl AdminService {
+    /// Quarantines or restores a node, and streams which other nodes' kernels have applied the change.
     pub(super) async fn handle_set_quarantine(
         &self,
-        request: Request<v1::SetQuarantineRequest>,
-    ) -> Result<Response<ResponseStream<v1::SetQuarantineProgress>>, Status> {
-        let (administrator, act) = AdminAction::of(&request)?;
-        self.set_quarantine_of(administrator, act, request.into_inner())
-            .await
-    }
-
-    /// Quarantines or restores a node, and streams which other nodes' kernels have applied the change.
-    async fn set_quarantine_of(
-        &self,
-        administrator: String,
-        act: AdminAction,
-        request: SetQuarantineRequest,
+        request: Request<SetQuarantineRequest>,
     ) -> Result<Response<ResponseStream<SetQuarantineProgress>>, Status> {
-        let SetQuarantineRequest { name, held, reason } = request;
+        let (administrator, act) = AdminAction::of(&request)?;
+        let SetQuarantineRequest { name, held, reason } = request.into_inner();
         let act = act
             .with_argument("name", &name)
             .with_argument("held", if held { "yes" } else { "no" })
