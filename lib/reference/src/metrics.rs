@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The metrics of a daemon, from the source that registers them. A scrape would leave out those that have no value yet.
+//! The metrics of a daemon, from the source that defines them. A scrape would leave out those that have no value yet.
 
 use syn::punctuated::Punctuated;
-use syn::visit::{self, Visit};
-use syn::{Expr, ExprField, ExprMethodCall, Field, File, Ident, Item, LitStr, Member, Token};
+use syn::visit::Visit;
+use syn::{Field, File, Ident, Item, LitStr, Token};
 
 use crate::{fields, row};
 
@@ -11,7 +11,7 @@ use crate::{fields, row};
 /// struct in `source` stands for that struct's fields.
 ///
 /// # Panics
-/// If a field is not registered.
+/// If a field has no name and help text.
 pub fn metrics(source: &str, prefix: &str) -> String {
     let mut file = syn::parse_file(source).expect("it is Rust");
     // The argument of `define_metrics!` is a struct.
@@ -20,21 +20,9 @@ pub fn metrics(source: &str, prefix: &str) -> String {
             *item = Item::Struct(call.mac.parse_body().expect("it defines metrics"));
         }
     }
-    let mut registrations = Registrations::default();
-    registrations.visit_file(&file);
     let rows = leaves(&file, "Metrics").into_iter().map(|field| {
-        let name = field
-            .ident
-            .as_ref()
-            .expect("its fields have names")
-            .to_string();
-        // Two structs can have a field of one name, so each registration is used once.
-        let mut all = registrations.0.iter();
-        let found = all.position(|it| it.members.contains(&name));
-        let found = found.map(|at| registrations.0.remove(at));
-        let strings = found.map_or_else(|| declared(field), |it| it.strings);
-        let [name, help] = &strings[..] else {
-            panic!("{name} is not registered with a name and a help text");
+        let [name, help] = &declared(field)[..] else {
+            panic!("a field has no attribute `metric` with a name and a help text");
         };
         let mut kind = Words::default();
         kind.visit_type(&field.ty);
@@ -84,42 +72,13 @@ fn leaves<'a>(file: &'a File, name: &str) -> Vec<&'a Field> {
     fields(file, name).iter().flat_map(expand).collect()
 }
 
-/// The arguments of each call of `register`.
-#[derive(Default)]
-struct Registrations(Vec<Words>);
-
-impl Visit<'_> for Registrations {
-    fn visit_expr_method_call(&mut self, call: &ExprMethodCall) {
-        if call.method == "register" {
-            let mut words = Words::default();
-            call.args
-                .iter()
-                .for_each(|arg: &Expr| words.visit_expr(arg));
-            self.0.push(words);
-        }
-        visit::visit_expr_method_call(self, call);
-    }
-}
-
-/// The strings and names found in a piece of Rust source.
+/// The names found in a piece of Rust source.
 #[derive(Default)]
 struct Words {
-    strings: Vec<String>,
-    members: Vec<String>,
     identifiers: Vec<String>,
 }
 
 impl Visit<'_> for Words {
-    fn visit_lit_str(&mut self, string: &LitStr) {
-        self.strings.push(string.value());
-    }
-
-    fn visit_expr_field(&mut self, field: &ExprField) {
-        if let Member::Named(name) = &field.member {
-            self.members.push(name.to_string());
-        }
-    }
-
     fn visit_ident(&mut self, identifier: &Ident) {
         self.identifiers.push(identifier.to_string());
     }
