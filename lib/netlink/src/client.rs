@@ -45,9 +45,6 @@ fn encode_networks(networks: &[IpNet]) -> Result<Vec<u8>, NetlinkError> {
     Ok(bytes)
 }
 
-/// Newest policy image version of a module, manager or server that does not report one.
-pub const UNREPORTED_IMAGE_FORMAT: u32 = 5;
-
 /// The number of image bytes in one message. An attribute's length has 16 bits.
 const CHUNK: usize = 32 << 10;
 /// Longest value of an attribute.
@@ -101,8 +98,7 @@ impl Netlink {
     /// See [`NetlinkError`].
     pub fn image_format(&mut self) -> Result<u32, NetlinkError> {
         self.one(Payload::new(operation::STATUS_GET), |a| {
-            Ok(a.u32(status::IMAGE_FORMAT)?
-                .unwrap_or(UNREPORTED_IMAGE_FORMAT))
+            Ok(a.u32(status::IMAGE_FORMAT)?.unwrap_or_default())
         })
     }
 

@@ -25,7 +25,7 @@ pub use dsi_engine::Phase;
 pub use self::{
     audit::{AuditSubscription, Event, Notice},
     capture::{Capture, CapturedPacket, MAX_SNAP_LENGTH},
-    client::{Netlink, TxKey, UNREPORTED_IMAGE_FORMAT},
+    client::{Netlink, TxKey},
     containers::{ContainerQuestion, ContainerQuestions},
     error::NetlinkError,
     hosts::{DnsReply, HostEvent, HostEvents, Segment},

@@ -64,7 +64,7 @@ impl CaRequest {
 
 impl Authority {
     /// Creates a root of a trust domain.
-    pub fn create_zone_root_for(
+    pub fn create_zone_root(
         trust_domain: &str,
         now: SystemTime,
         valid_for: Duration,
@@ -213,8 +213,8 @@ mod tests {
     #[test]
     fn node_ca_issues_only_for_its_trust_domain_and_gives_no_role() {
         let (now, key) = (SystemTime::now(), PrivateKey::generate().unwrap());
-        let root = Authority::create_zone_root_for(DOMAIN, now, ROOT_VALIDITY).unwrap();
-        let other = Authority::create_zone_root_for(DOMAIN, now, ROOT_VALIDITY).unwrap();
+        let root = Authority::create_zone_root(DOMAIN, now, ROOT_VALIDITY).unwrap();
+        let other = Authority::create_zone_root(DOMAIN, now, ROOT_VALIDITY).unwrap();
         let (ca, _) = node_ca(&root, now);
         let own = ca.issue_svid(ID, &key, now, DAY * 100).unwrap();
         verify(&own, root.certificate_der(), now).unwrap();
@@ -231,7 +231,7 @@ mod tests {
     fn crl_lists_only_the_withdrawn_cas_of_its_root() {
         let now = SystemTime::now();
         let [root, other] =
-            [(); 2].map(|()| Authority::create_zone_root_for(DOMAIN, now, ROOT_VALIDITY).unwrap());
+            [(); 2].map(|()| Authority::create_zone_root(DOMAIN, now, ROOT_VALIDITY).unwrap());
         let ((withdrawn, serial), (kept, _)) = (node_ca(&root, now), node_ca(&root, now));
         let [crl, foreign] = [&root, &other].map(|by| by.issue_crl(1, &[(serial, now)], now));
         let (crl, withdrawn) = (crl.unwrap(), withdrawn.certificate_der());

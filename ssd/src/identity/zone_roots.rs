@@ -35,7 +35,7 @@ pub fn create(
     valid_for: Duration,
 ) -> Result<Vec<NewRoot>, PkiError> {
     let create = |(scid, name): (u32, String)| {
-        let made = Authority::create_zone_root_for(&trust_domain(cluster, &name), now, valid_for)?;
+        let made = Authority::create_zone_root(&trust_domain(cluster, &name), now, valid_for)?;
         let life = Lifetime::of_certificate(made.certificate_der())?;
         let root = Root {
             certificate_der: made.certificate_der().to_vec(),

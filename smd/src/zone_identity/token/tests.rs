@@ -65,7 +65,7 @@ impl Certifier for Site {
 
 fn site() -> (Arc<Site>, Arc<Token>) {
     let (now, key) = (SystemTime::now(), PrivateKey::generate().unwrap());
-    let root = Authority::create_zone_root_for(DOMAIN, now, dsi_pki::zone::ROOT_VALIDITY).unwrap();
+    let root = Authority::create_zone_root(DOMAIN, now, dsi_pki::zone::ROOT_VALIDITY).unwrap();
     let request = CaRequest::new(1, &key.signing_request("node").unwrap()).unwrap();
     let ca = root.issue_zone_ca(DOMAIN, &request, now).unwrap();
     let site = Arc::new(Site {
