@@ -1,6 +1,6 @@
 //! The mesh's event loop. It connects the state machine to the sockets, the kernel and the server.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::future::pending;
 use std::net::IpAddr;
 use std::num::NonZeroU32;
@@ -24,7 +24,7 @@ use crate::network::mesh::path::Mode;
 use crate::network::mesh::paths::Paths;
 use crate::network::mesh::settings::{Demand, Settings};
 use crate::network::mesh::sockets::Sockets;
-use crate::network::mesh::tunnel::{Applied, Outcome, Plan, Tunnel, block};
+use crate::network::mesh::tunnel::{Applied, Outcome, Plan, Tunnel, assign_pods, block};
 use crate::network::pods::{Batch, Pods};
 use crate::peers::Peers;
 use crate::runtime::metrics::Metrics;
@@ -372,12 +372,8 @@ impl Session<'_> {
         let mut pods: HashMap<_, _> = peers.map(|(snid, _)| (snid, Vec::new())).collect();
         self.blocks.clear();
         if !pods.is_empty() && table.entries().next().is_some() {
-            // A new node may have the address of a dead node's pod.
-            let nodes: HashSet<_> = self.paths.peers().map.nodes.values().flatten().collect();
-            for (address, snid) in table.entries().filter(|it| !nodes.contains(&it.0)) {
-                pods.entry(snid).and_modify(|it| it.push(address.into()));
-                self.blocks.insert(block(address));
-            }
+            let nodes = self.paths.peers().map.nodes.values().flatten().collect();
+            self.blocks = assign_pods(table.entries(), &nodes, &mut pods);
         }
         let plan = Plan {
             peers: self.paths.peers().clone(),

@@ -57,6 +57,24 @@ pub(super) fn block(pod: IpAddr) -> IpNet {
     IpNet::new_assert(pod, if pod.is_ipv4() { 24 } else { 80 }).trunc()
 }
 
+/// Adds each pod to its peer's list, and returns the blocks of all pods. `nodes` are the addresses in the node map.
+pub(super) fn assign_pods(
+    pods: impl Iterator<Item = (IpAddr, u16)>,
+    nodes: &HashSet<&IpAddr>,
+    peers: &mut HashMap<u16, Vec<IpNet>>,
+) -> BTreeSet<IpNet> {
+    let mut blocks = BTreeSet::new();
+    for (address, snid) in pods {
+        // A pod is also in the node map if its node reported it before the leader had answered any claim.
+        blocks.insert(block(address));
+        // The node map decides whose an address is, because a new node may have that of a dead node's pod.
+        if let Some(list) = peers.get_mut(&snid).filter(|_| !nodes.contains(&address)) {
+            list.push(address.into());
+        }
+    }
+    blocks
+}
+
 impl Plan {
     /// Everything that belongs to a peer.
     fn prefixes(&self, snid: u16) -> impl Iterator<Item = IpNet> {
@@ -508,5 +526,20 @@ impl Tunnel {
         }
         self.removed = true;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pod_in_the_node_map_keeps_its_block_but_gets_no_second_peer() {
+        let [mapped, other] = ["10.244.9.2", "10.244.1.2"].map(|text| text.parse().unwrap());
+        let mut peers = HashMap::from([(2, Vec::new())]);
+        let pods = [(mapped, 2), (other, 2)].into_iter();
+        let blocks = assign_pods(pods, &HashSet::from([&mapped]), &mut peers);
+        assert_eq!(blocks, [block(mapped), block(other)].into());
+        assert_eq!(peers[&2], [IpNet::from(other)]);
     }
 }
