@@ -15,7 +15,6 @@ use crate::runtime::service_link::ServiceLinks;
 const FIRST: &str = "../ssd/tests/released/6877ec8.tar.gz";
 const SECOND: &str = "../ssd/tests/released/818d80aa.tar.gz";
 const THIRD: &str = "../ssd/tests/released/2c4366c8.tar.gz";
-/// Its manager ran without a module, and so stored no policy.
 const FOURTH: &str = "tests/released/7ace5f1e.tar.gz";
 
 fn unpack(archive: &str) -> (TempDir, Directory) {
@@ -44,7 +43,7 @@ fn credentials_node_map_and_keys_open() {
 
 #[test]
 fn policy_and_rollback_policy_verify() {
-    for archive in [FIRST, SECOND, THIRD] {
+    for archive in [FIRST, SECOND, THIRD, FOURTH] {
         let (_root, directory) = unpack(archive);
         let identity = directory.identity().unwrap();
         let cluster = identity.node.cluster;
