@@ -148,7 +148,10 @@ pub fn reboot(cluster: &mut Cluster) -> TestResult {
 }
 
 /// The last segments of the connection that a manager had before the module was loaded. It has opened another one.
-pub const OLDER_CONNECTION: &[&[&str]] = &[&[" sscid=outside ", " tscid=2 ", ":7430 -> "]];
+pub const OLDER_CONNECTION: &[&[&str]] = &[
+    &[" sscid=outside ", " tscid=2 ", ":7430 -> "],
+    &[" sscid=2 ", ":7430 perm=connect reason=plaintext "],
+];
 
 /// colby boots a kernel for which no module is installed.
 pub fn without_module(cluster: &mut Cluster) -> TestResult {
