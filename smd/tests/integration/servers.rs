@@ -421,6 +421,39 @@ pub async fn back_up(cluster: &Cluster, path: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn damaged_backup_is_refused_before_anything_is_written() {
+    let cluster = Cluster::start().await;
+    assert!(cluster.apply(cluster.policy(1)).await.unwrap().done);
+    let backup = cluster.directory.path().join("backup");
+    back_up(&cluster, &backup).await;
+    let whole = std::fs::read(&backup).unwrap();
+    let directory = cluster.directory.path().join("restored");
+    let address = cluster.first.address();
+
+    let mut random = fastrand::Rng::with_seed(1);
+    let anywhere = std::iter::repeat_with(|| random.usize(..whole.len() * 8)).take(1000);
+    let flipped = (0..12 * 8).chain(anywhere).map(|bit| {
+        let mut bytes = whole.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        bytes
+    });
+    let lengths = [0, 5, 20, whole.len() - 32, whole.len() - 1];
+    let cut = lengths.map(|length| whole[..length].to_vec());
+    for bytes in flipped.chain(cut).chain([[&whole[..], b"\n"].concat()]) {
+        // This keeps the file's mode.
+        std::fs::write(&backup, bytes).unwrap();
+        let refused = restore(&directory, &backup, &address, true).await;
+        let refused = refused.unwrap_err();
+        let is_named = matches!(&refused, RestoreError::Damaged(path) | RestoreError::Magic(path) if *path == backup);
+        assert!(is_named, "{refused}");
+        assert!(!directory.exists());
+    }
+
+    std::fs::write(&backup, &whole).unwrap();
+    restore(&directory, &backup, &address, true).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cluster_is_restored_from_a_backup_when_every_server_is_lost() {
     let mut cluster = Cluster::start().await;
     let node = cluster.node("munster", "192.0.2.1").await;
@@ -439,13 +472,6 @@ async fn cluster_is_restored_from_a_backup_when_every_server_is_lost() {
 
     cluster.first.stop().await;
     std::fs::remove_dir_all(&directory).unwrap();
-    let whole = std::fs::read(&backup).unwrap();
-    let cut = cluster.directory.path().join("cut");
-    files::write_private(&cut, &whole[..whole.len() - 1]).unwrap();
-    let refused = restore(&directory, &cut, &address, false).await;
-    let refused = refused.unwrap_err();
-    assert!(matches!(refused, RestoreError::State { .. }), "{refused}");
-
     restore(&directory, &backup, &address, false).await.unwrap();
     cluster.first.start().await;
     assert_eq!(cluster.newest_policy().await, 1);

@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use dsi_api::peers::BackupHead;
@@ -20,6 +20,7 @@ use dsi_transport::address::ServerAddress;
 use dsi_transport::servers;
 use dsi_transport::tls::{ClientCredentials, ConnectError, CredentialError};
 use prost::Message as _;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use tonic::Status;
 use zeroize::Zeroizing;
@@ -32,7 +33,15 @@ use crate::state::servers::Server;
 use crate::store::{GroupStore, ImageError, Received, Store};
 
 /// The magic bytes at the start of a backup file.
-const MAGIC: &[u8; 8] = b"DSIbckup";
+const MAGIC: &[u8; 8] = b"DSIbak02";
+/// Those of a backup of release 1.1.0 or earlier, which has no checksum. They differ from [`MAGIC`] in several bytes,
+/// so that damage does not turn the check off.
+const UNCHECKED_MAGIC: &[u8; 8] = b"DSIbckup";
+
+/// The length of the SHA-256 checksum at the end of a backup.
+const CHECKSUM: u64 = 32;
+/// How many bytes are read at once to check it.
+const BLOCK: usize = 64 << 10;
 
 /// The maximum length of a backup's header, in bytes.
 const MAX_HEAD: u32 = 64 << 10;
@@ -61,6 +70,9 @@ pub enum RestoreError {
     /// The file is not a backup.
     #[error("backup {}: not a DSI backup file", .0.display())]
     Magic(PathBuf),
+    /// The file does not match its checksum.
+    #[error("backup {}: the file is damaged or incomplete; use another copy, or an earlier backup", .0.display())]
+    Damaged(PathBuf),
     /// The state in the backup is invalid.
     #[error("backup {}: {source}", path.display())]
     State {
@@ -107,15 +119,21 @@ pub(crate) fn make(
     let (parts, made) = mpsc::channel(PARTS);
     let mut state = store.copy();
     tokio::spawn(async move {
+        let mut checksum = Sha256::new();
         let mut next = Some(Ok(bytes));
         while let Some(part) = next {
+            let part = part.inspect(|bytes| checksum.update(bytes));
             let part = part.map(|bytes| BackUpPart { bytes });
             let part = part.map_err(|error: StoreError| Status::internal(error.to_string()));
-            if parts.send(part).await.is_err() {
+            let has_failed = part.is_err();
+            if parts.send(part).await.is_err() || has_failed {
                 return;
             }
             next = state.recv().await;
         }
+        let bytes = checksum.finalize().to_vec();
+        // The client may have gone.
+        let _ = parts.send(Ok(BackUpPart { bytes })).await;
     });
     made
 }
@@ -203,24 +221,54 @@ fn read(path: &Path) -> Result<(BackupHead, Received), RestoreError> {
     if mode & 0o077 != 0 {
         return Err(RestoreError::NotPrivate(path.to_owned()));
     }
-    let [mut magic, mut length] = [[0; 8], [0; 8]];
-    file.read_exact(&mut magic).map_err(failed)?;
-    file.read_exact(&mut length[..4]).map_err(failed)?;
-    let length = u64::from_le_bytes(length);
-    if magic != *MAGIC || length > u64::from(MAX_HEAD) {
+    let mut start = [0; 12];
+    match file.read_exact(&mut start) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            return Err(RestoreError::Damaged(path.to_owned()));
+        }
+        result => result.map_err(failed)?,
+    }
+    let [magic @ .., a, b, c, d] = start;
+    let ends = match &magic {
+        MAGIC => {
+            let checked = checked_length(&file).map_err(failed)?;
+            checked.ok_or_else(|| RestoreError::Damaged(path.to_owned()))?
+        }
+        UNCHECKED_MAGIC => u64::MAX,
+        _ => return Err(RestoreError::Magic(path.to_owned())),
+    };
+    let length = u32::from_le_bytes([a, b, c, d]);
+    if length > MAX_HEAD {
         return Err(RestoreError::Magic(path.to_owned()));
     }
     let mut head = Zeroizing::new(Vec::new());
     (&mut file)
-        .take(length)
+        .take(length.into())
         .read_to_end(&mut head)
         .map_err(failed)?;
     let head = BackupHead::decode(head.as_slice());
     let head = head.map_err(|_| RestoreError::Magic(path.to_owned()))?;
     let begins = file.stream_position().map_err(failed)?;
-    let state = Received::read(file, begins).map_err(|source| RestoreError::State {
+    let state = Received::read(file, begins..ends).map_err(|source| RestoreError::State {
         path: path.to_owned(),
         source,
     })?;
     Ok((head, state))
+}
+
+/// The length of a backup without its checksum, if it matches that. The file's position stays as it is.
+fn checked_length(file: &File) -> io::Result<Option<u64>> {
+    let Some(length) = file.metadata()?.len().checked_sub(CHECKSUM) else {
+        return Ok(None);
+    };
+    let mut checksum = Sha256::new();
+    let mut buffer = Zeroizing::new(vec![0; BLOCK]);
+    for offset in (0..length).step_by(BLOCK) {
+        let block = &mut buffer[..(length - offset).min(BLOCK as u64) as usize];
+        file.read_exact_at(block, offset)?;
+        checksum.update(block);
+    }
+    let mut stored = [0; CHECKSUM as usize];
+    file.read_exact_at(&mut stored, length)?;
+    Ok((checksum.finalize()[..] == stored).then_some(length))
 }

@@ -77,7 +77,7 @@ impl Disk {
         if self.arbiter {
             return Ok(StateSnapshot::Sealed(SealedSnapshot::Received(file)));
         }
-        let received = Received::read(file, 0)?;
+        let received = Received::read(file, 0..u64::MAX)?;
         let cluster = received.state().cluster().uuid;
         match cluster == self.state.read().cluster().uuid {
             true => Ok(StateSnapshot::Received(Box::new(received))),

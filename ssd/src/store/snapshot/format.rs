@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
 
 use dsi_api::journal::Line;
 use redb::{ReadTransaction, ReadableTable as _, WriteTransaction};
@@ -38,7 +39,7 @@ pub enum StateSnapshot {
 /// A snapshot from another server that has been parsed completely.
 pub struct Received {
     file: File,
-    begins: u64,
+    part: Range<u64>,
     state: State,
 }
 
@@ -167,9 +168,9 @@ impl<F: FnMut(Vec<u8>) -> bool> io::Write for Pieces<'_, F> {
 }
 
 impl Received {
-    /// Parses a whole snapshot that starts at offset `begins` of a file.
-    pub fn read(file: File, begins: u64) -> Result<Self, ImageError> {
-        let mut rows = Rows::new(&file, begins)?;
+    /// Parses a whole snapshot that fills a part of a file.
+    pub fn read(file: File, part: Range<u64>) -> Result<Self, ImageError> {
+        let mut rows = Rows::new(&file, &part)?;
         let mut records = Records::default();
         let [mut images, mut sources, mut signatures] = [const { BTreeSet::new() }; 3];
         let mut bases = BTreeMap::new();
@@ -213,11 +214,7 @@ impl Received {
             .find(|version| !whole.contains(*version))
         {
             Some(version) => Err(ImageError::Policy(*version)),
-            None => Ok(Self {
-                file,
-                begins,
-                state,
-            }),
+            None => Ok(Self { file, part, state }),
         }
     }
 
@@ -237,7 +234,7 @@ impl Received {
             ImageError::Read(error) => redb::Error::Io(error),
             other => redb::Error::Corrupted(other.to_string()),
         };
-        let mut rows = Rows::new(&self.file, self.begins).map_err(damaged)?;
+        let mut rows = Rows::new(&self.file, &self.part).map_err(damaged)?;
         while let Some(row) = rows.next().map_err(damaged)? {
             row.put(to)?;
         }
@@ -246,7 +243,7 @@ impl Received {
 }
 
 /// Reads the rows of a snapshot.
-struct Rows<'a>(BufReader<&'a File>);
+struct Rows<'a>(BufReader<io::Take<&'a File>>);
 
 enum Row {
     Meta(String, Vec<u8>),
@@ -267,9 +264,9 @@ enum Row {
 }
 
 impl<'a> Rows<'a> {
-    fn new(mut file: &'a File, begins: u64) -> Result<Self, ImageError> {
-        file.seek(SeekFrom::Start(begins))?;
-        let mut file = BufReader::new(file);
+    fn new(mut file: &'a File, part: &Range<u64>) -> Result<Self, ImageError> {
+        file.seek(SeekFrom::Start(part.start))?;
+        let mut file = BufReader::new(file.take(part.end.saturating_sub(part.start)));
         let mut magic = [0; 8];
         file.read_exact(&mut magic)?;
         match magic == *MAGIC {
