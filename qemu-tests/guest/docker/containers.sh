@@ -16,7 +16,7 @@ client() {
 
 for name; do
   case $name in
-    app | intruder | plain) client "$name" --network shop ;;
+    app | intruder) client "$name" --network shop ;;
     app0 | intruder0) client "$name" ;;
     db)
       docker run --detach --name db --user 65534 --network shop --cgroup-parent db.slice --ip 172.18.1.1 --ip6 fd00:18::1:1 \

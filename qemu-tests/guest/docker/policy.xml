@@ -1,8 +1,8 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The policy of the suite `docker`. 10.77.0.3 and fd77::3 are a machine outside the cluster. -->
-<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" refusal="reject" files="open" encryption="optional">
-  <zone name="app" ScID="10"><workload container="app*"/></zone>
-  <zone name="intruder" ScID="11"><workload container="intruder*"/></zone>
+<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" refusal="reject">
+  <zone name="app" ScID="10"><workload container="app*"/><files write="/run/jobs"/></zone>
+  <zone name="intruder" ScID="11"><workload container="intruder*"/><files write="/run/jobs"/></zone>
   <!-- A container and a service of the machine. Without `user`, this would also select runc, which runs in the container's cgroup. -->
   <zone name="db" ScID="20"><workload cgroup="/db.slice" user="65534"/></zone>
 

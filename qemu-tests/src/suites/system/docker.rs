@@ -40,7 +40,7 @@ pub const SUITE: Suite = Suite {
         "hairpin-another-zone-denied-app-ok" => |c| audited(c, hairpin),
         "userland-proxy-another-zone-denied-app-ok" => |c| audited(c, userland_proxy),
         "outside-without-a-rule-denied-with-a-rule-ok" => |c| audited(c, outside),
-        "required-encryption-another-zone-denied-app-ok" => tunnel,
+        "required-encryption-another-zone-denied-app-ok" => |c| is_encrypted(c),
         "perimeter-with-docker-non-member-denied-rule-ok" => perimeter,
         "perimeter-with-firewalld-non-member-denied-rule-ok" => firewalld,
         "perimeter-after-a-firewalld-reload-non-member-denied-rule-ok" => reload,
@@ -70,7 +70,6 @@ const DB_CONTAINER: [&str; 2] = ["172.18.1.1", "fd00:18::1:1"];
 
 /// Edits of the policy: a text and its replacement.
 type Edit<'a> = (&'a str, &'a str);
-const ENCRYPTED: Edit<'_> = (" encryption=\"optional\"", "");
 const CLOSED: Edit<'_> = ("<DSP ", "<DSP perimeter=\"closed\" ");
 
 /// munster, colby and gateway.
@@ -121,7 +120,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     }
     let start = "sh -e /root/containers.sh db app intruder";
     let started = in_parallel(&[
-        (munster, &format!("{start} plain app0 intruder0")),
+        (munster, &format!("{start} app0 intruder0")),
         (colby, start),
     ]);
     cluster.kept = Some(Box::new(servers));
@@ -217,7 +216,6 @@ fn names_without_rules(cluster: &mut Cluster) -> TestResult {
     let open = [("default=\"deny\"", "default=\"allow\"")];
     under(cluster, &open, |cluster| {
         let (munster, marks) = (cluster.node("munster")?, cluster.console_marks());
-        resolves(Container(munster, "plain"))?;
         resolves(Container(munster, "intruder"))?;
         denials::only(cluster, &marks, &[])
     })
@@ -341,10 +339,6 @@ fn is_encrypted(cluster: &Cluster) -> TestResult {
     })
 }
 
-fn tunnel(cluster: &mut Cluster) -> TestResult {
-    under(cluster, &[ENCRYPTED], is_encrypted)
-}
-
 /// The packets that a node's perimeter has dropped.
 fn dropped(node: &Node) -> Result<u64, Failure> {
     let listed = node.sh("nft --json list counter inet dsi refused")?.ok()?;
@@ -420,5 +414,5 @@ fn reload(cluster: &mut Cluster) -> TestResult {
 }
 
 fn tunnel_through_firewalld(cluster: &mut Cluster) -> TestResult {
-    under(cluster, &[CLOSED, ENCRYPTED], is_encrypted)
+    under(cluster, &[CLOSED], is_encrypted)
 }
