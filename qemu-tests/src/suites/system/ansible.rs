@@ -48,9 +48,9 @@ pub const SUITE: Suite = Suite {
     },
 };
 
-const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="open">
+const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
   <zone name="shop" ScID="10" nodes="7"><workload unit="shop.service"/></zone>
-  <zone name="db" ScID="20"><workload unit="db.service"/></zone>
+  <zone name="db" ScID="20"><workload unit="db.service"/><files read="/srv"/></zone>
   <allow from="shop" to="db" tcp="8000"/>
   <allow from="default" to="default outside"/>
   <allow from="outside" to="default"/>
