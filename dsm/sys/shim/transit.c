@@ -59,6 +59,15 @@ static bool is_plain(const struct net_device *dev)
 	return net_eq(dev_net(dev), &init_net) ? !dsm_is_tunnel(dev) : !is_pipe(dev);
 }
 
+/*
+ * The same for a packet that leaves by a device. A rootless container's tap leads only to a process on this node, such as
+ * pasta, whose own sockets are checked.
+ */
+static __always_inline bool leaves_plain(const struct net_device *dev)
+{
+	return is_plain(dev) && !(dev && dev_net(dev)->user_ns != &init_user_ns && is_kind(dev, "tun"));
+}
+
 /* Whether a packet has reached a socket outside the tunnel. Under rcu_read_lock. */
 bool dsm_is_plaintext(const struct sock *sk, const struct sk_buff *skb)
 {
@@ -151,7 +160,7 @@ static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_st
 	if (encrypting) {
 		passage.plain_in = passage.forwarded && is_plain(in);
 		/* A VRF passes the packet here again, with the real device. */
-		passage.plain_out = is_plain(state->out) && !netif_is_l3_master(state->out);
+		passage.plain_out = leaves_plain(state->out) && !netif_is_l3_master(state->out);
 		if (!passage.forwarded)
 			passage.sk = sk_to_full_sk(state->sk ?: skb->sk);
 	}
