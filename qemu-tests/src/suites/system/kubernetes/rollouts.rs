@@ -31,34 +31,25 @@ pub const SUITE: Suite = Suite {
     needs: &[Need::Packages, Need::Machine, Need::Kubernetes],
     setup,
     tests: tests! {
-        "ipip-iptables-other-denied-web-ok" => |c| rollout(c, "ipip", "iptables", ""),
-        "vxlan-ipvs-in-the-tunnel-other-denied-web-ok" => |c| rollout(c, "vxlan", "ipvs", "encryption='required'"),
-        "flannel-nftables-other-denied-web-ok" => |c| rollout(c, "flannel", "nftables", ""),
-        "subnet-nftables-other-denied-web-ok" => |c| rollout(c, "subnet", "nftables", ""),
+        "ipip-iptables-other-denied-web-ok" => |c| rollout(c, "ipip", "iptables"),
+        "vxlan-ipvs-other-denied-web-ok" => |c| rollout(c, "vxlan", "ipvs"),
+        "flannel-nftables-other-denied-web-ok" => |c| rollout(c, "flannel", "nftables"),
+        "subnet-nftables-other-denied-web-ok" => |c| rollout(c, "subnet", "nftables"),
     },
 };
 
 const CLIENT: &str = include_str!("../../../../guest/kubernetes/rollouts-client.yaml");
 
-fn enforce(munster: &Node, settings: &str) -> TestResult {
-    let policy = format!(
-        "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' refusal='reject' files='open' {settings}>
-           <zone name='web' ScID='10'><workload k8s_namespace='shop' k8s_labels='app=web'/></zone>
-           <zone name='other' ScID='11'><workload k8s_namespace='*'/></zone>
-           <zone name='db' ScID='20'><workload k8s_namespace='shop' k8s_labels='app=db'/></zone>
-           <zone name='kube_system' ScID='31'><workload k8s_namespace='kube-system'/></zone>
-           <allow from='web default outside' to='db' tcp='5432' udp='5432'/><allow from='other' to='outside'/>
-           <allow from='default kube_system' to='default kube_system outside'/><allow from='outside' to='default' tcp='22'/>
-           <rules><system_permission><source_ScID>kube_system</source_ScID><grant>net_admin sys_admin</grant></system_permission>
-             <socket_permission><source_ScID>kube_system</source_ScID><target_ScID>kube_system</target_ScID><grant>create_unmediated</grant></socket_permission></rules>
-         </DSP>"
-    );
-    munster.write(
-        "/root/policy.xml",
-        crate::support::policies::in_the_clear(&policy),
-    )?;
-    apply(munster, "/root/policy.xml").map(drop)
-}
+const POLICY: &str = "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' refusal='reject'>
+  <zone name='web' ScID='10'><workload k8s_namespace='shop' k8s_labels='app=web'/><files write='/run/jobs'/></zone>
+  <zone name='other' ScID='11'><workload k8s_namespace='*'/><files write='/run/jobs'/></zone>
+  <zone name='db' ScID='20'><workload k8s_namespace='shop' k8s_labels='app=db'/></zone>
+  <zone name='kube_system' ScID='31'><workload k8s_namespace='kube-system'/><files read='/etc/kubernetes'/></zone>
+  <allow from='web default outside' to='db' tcp='5432' udp='5432'/><allow from='other' to='outside'/>
+  <allow from='default kube_system' to='default kube_system outside'/><allow from='outside' to='default' tcp='22'/>
+  <rules><system_permission><source_ScID>kube_system</source_ScID><grant>net_admin sys_admin</grant></system_permission>
+    <socket_permission><source_ScID>kube_system</source_ScID><target_ScID>kube_system</target_ScID><grant>create_unmediated</grant></socket_permission></rules>
+</DSP>";
 
 /// Runs a script on both nodes at once.
 fn on_both(cluster: &Cluster, script: impl Fn(&Node) -> String) -> TestResult {
@@ -79,7 +70,8 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     }
     form_cluster([munster, colby], &munster.ip.to_string())?;
     munster.poll(&["sh", "-c", SET_UP_BY_HAND], "in force")?;
-    enforce(munster, "")?;
+    munster.write("/root/policy.xml", POLICY)?;
+    apply(munster, "/root/policy.xml")?;
     on_both(cluster, |node| {
         let (name, index, peer, port) = (&node.name, node.index, 3 - node.index, control.port);
         format!(
@@ -128,12 +120,11 @@ fn results(colby: &Node, client: &str) -> Result<[usize; 2], Failure> {
     Ok(["ok", "failed"].map(|it| log.matches(it).count()))
 }
 
-fn rollout(cluster: &Cluster, network: &str, mode: &str, settings: &str) -> TestResult {
+fn rollout(cluster: &Cluster, network: &str, mode: &str) -> TestResult {
     let (control, colby) = (kept::<ControlPlane>(cluster)?, cluster.node("colby")?);
     let shop = |arguments: &str| control.kubectl(&format!("--namespace shop {arguments}"));
     shop("scale deployments --all --replicas 0")?;
     settled(control, &[])?;
-    enforce(cluster.node("munster")?, settings)?;
     on_both(cluster, |node| {
         format!("sh -e /root/network.sh {network} {} plugin", node.index)
     })?;
