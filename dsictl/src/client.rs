@@ -7,4 +7,5 @@ pub mod management;
 pub mod names;
 pub mod nodes;
 pub mod policies;
+pub mod progress;
 pub mod session;

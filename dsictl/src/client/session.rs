@@ -22,11 +22,8 @@ use dsi_bundle::{
 };
 use dsi_pki::Lifetime;
 use dsi_transport::profile::Profile;
-use tokio::{
-    runtime::{Builder, Runtime},
-    time::{Instant, timeout_at},
-};
-use tonic::{Response, Status, Streaming, metadata::AsciiMetadataValue, transport::Channel};
+use tokio::runtime::{Builder, Runtime};
+use tonic::{Response, Status, metadata::AsciiMetadataValue, transport::Channel};
 
 use super::{
     connection::{ATTEMPTS, Connection},
@@ -375,52 +372,4 @@ impl Session {
     pub fn own_certificate(&self) -> Option<Vec<u8>> {
         own_certificate(&self.directory)
     }
-}
-
-/// A server's stream of progress reports on a change, which is read until a deadline.
-pub struct Progress<M> {
-    stream: Streaming<M>,
-    deadline: Instant,
-    has_begun: bool,
-}
-
-impl<M> Progress<M> {
-    pub fn new(response: Response<Streaming<M>>, deadline: Instant) -> Self {
-        Self {
-            stream: response.into_inner(),
-            deadline,
-            has_begun: false,
-        }
-    }
-
-    /// The next progress report, or none after the last one or the deadline. The first is awaited even after the
-    /// deadline: the change is already stored, and the administrator must learn its state.
-    pub async fn next(&mut self) -> Result<Option<M>, Status> {
-        let next = self.stream.message();
-        match std::mem::replace(&mut self.has_begun, true) {
-            true => timeout_at(self.deadline, next).await.unwrap_or(Ok(None)),
-            false => next.await,
-        }
-    }
-}
-
-/// Waits until a progress stream reports completion or the deadline passes, and returns the last report.
-pub async fn last<M>(
-    action: &'static str,
-    answer: Result<Response<Streaming<M>>, Status>,
-    deadline: Instant,
-    is_done: impl Fn(&M) -> bool,
-) -> Result<M, Failure> {
-    let mut progress = Progress::new(answer.map_err(Failure::server(action))?, deadline);
-    let mut last = None;
-    while let Some(message) = progress.next().await.map_err(Failure::server(action))? {
-        let done = is_done(&message);
-        last = Some(message);
-        if done {
-            break;
-        }
-    }
-    last.ok_or_else(|| Failure::Protocol {
-        detail: format!("{action}: no result was reported"),
-    })
 }

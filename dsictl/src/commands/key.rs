@@ -10,11 +10,9 @@ use std::{
 use clap::{Args, Subcommand};
 use dsi_api::v1;
 use serde::Serialize;
-use tokio::time::Instant;
-use tonic::{Code, Request};
 
 use crate::{
-    client::session::{Progress, Session},
+    client::{progress::Change, session::Session},
     failure::Failure,
     output::{Output, Report},
 };
@@ -127,44 +125,16 @@ fn rotate(arguments: &RotateKeys, profile: &Path, output: &Output) -> Result<(),
         force: arguments.force,
     };
     let session = Session::open(profile)?;
-    let (finished, mut waiting) = session.with_leader(async |mut client| {
-        let (deadline, id) = (Instant::now() + arguments.timeout, session.request_id());
-        let mut start = async || {
-            let mut request = Request::new(request);
-            if let Some(id) = &id {
-                request
-                    .metadata_mut()
-                    .insert(dsi_api::REQUEST_ID, id.clone());
-            }
-            let answer = client.rotate_keys(request).await;
-            Ok::<_, Failure>(Progress::new(
-                answer.map_err(Failure::server(ROTATING))?,
-                deadline,
-            ))
+    let last = session.with_leader(async |mut client| {
+        let call = async |request| client.rotate_keys(request).await;
+        let change = Change::store(&session, ROTATING, request, call).await?;
+        let show = |report: &v1::RotateKeysProgress| {
+            output.line(&Step::from(report.clone())).map(|()| false)
         };
-        let (mut progress, mut finished, mut waiting) = (start().await?, false, Vec::new());
-        while !finished {
-            match progress.next().await {
-                Ok(Some(message)) => {
-                    finished = message.finished;
-                    waiting.clone_from(&message.waiting);
-                    output.line(&Step::from(message))?;
-                }
-                Ok(None) => break,
-                // The next leader continues the rotation, and knows the request by its id.
-                Err(lost)
-                    if lost.code() == Code::Unavailable
-                        && id.is_some()
-                        && Instant::now() < deadline =>
-                {
-                    progress = start().await?
-                }
-                Err(status) => return Err(Failure::server(ROTATING)(status)),
-            }
-        }
-        Ok((finished, waiting))
+        change.follow(arguments.timeout, show).await
     })?;
-    if finished {
+    let mut waiting = last.waiting;
+    if last.finished {
         return Ok(());
     }
     if waiting.is_empty() {

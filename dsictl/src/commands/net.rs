@@ -156,7 +156,8 @@ pub fn run(command: NetCommand, profile: &Path, output: &Output) -> Result<(), F
         "changing the network",
         &session,
         output,
-        async |mut client| client.change_network(request).await,
+        request,
+        async |client, request| client.change_network(request).await,
     )
 }
 

@@ -10,10 +10,9 @@ use std::{
 use clap::{Args, Subcommand};
 use dsi_api::v1;
 use serde::Serialize;
-use tokio::time::Instant;
 
 use crate::{
-    client::session::{self, Session},
+    client::{progress::Change, session::Session},
     commands::shared::network::write_offline,
     failure::Failure,
     output::{self, Output, Report},
@@ -93,10 +92,11 @@ fn set(arguments: &SetPhase, profile: &Path, output: &Output) -> Result<(), Fail
         phase: arguments.phase.clone(),
         names: arguments.nodes.clone(),
     };
-    let set = Session::open(profile)?.with_leader(async |mut client| {
-        let deadline = Instant::now() + arguments.timeout;
-        let answer = client.set_phase(request).await;
-        session::last("setting the phase", answer, deadline, |m| m.finished).await
+    let session = Session::open(profile)?;
+    let set = session.with_leader(async |mut client| {
+        let call = async |request| client.set_phase(request).await;
+        let change = Change::store(&session, "setting the phase", request, call).await?;
+        change.finish(arguments.timeout).await
     })?;
     let set = Set {
         phase: arguments.phase.clone(),

@@ -136,7 +136,16 @@ fn create(arguments: &Create, profile: &Path, output: &Output) -> Result<Exit, F
         output.note(KEEP_CODE);
         if let Some(proposal) = &proposal {
             let file = PathBuf::from(format!("signers-{}.unsigned", signers.version() + 1));
-            if !submit(&mut client, proposal, &file, &arguments.waiting, output).await? {
+            if !submit(
+                &session,
+                &mut client,
+                proposal,
+                &file,
+                &arguments.waiting,
+                output,
+            )
+            .await?
+            {
                 return Ok(Exit::NeedsSignatures);
             }
         }

@@ -9,7 +9,7 @@ use std::{
 
 use dsi_api::v1::{self, admin_client::AdminClient};
 use dsi_enrolment::token::{JoinToken, Joining};
-use dsi_testing::reserve;
+use dsi_testing::{block_until, reserve};
 use dsi_transport::profile::Profile;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, copy},
@@ -165,6 +165,39 @@ fn apply_follows_its_policy_on_the_next_leader() {
     world.dsictl(&["node", "remove", "colby"]).ends(0);
     Run::from(child.wait_with_output().unwrap()).ends(0);
     assert_eq!(journalled(&world, "ApplyPolicy"), 1);
+}
+
+#[test]
+fn waiting_commands_follow_their_changes_when_the_leader_of_three_stops() {
+    let mut world = World::start();
+    let _silent = world.join("colby", 1, Temper::Silent);
+    drop(world.join("cork", 2, Temper::Willing));
+    drop(world.join("edam", 3, Temper::Willing));
+    let _others = world.runtime.block_on(world.cluster.grow());
+    let commands = [
+        ("RemoveNode", "node remove edam"),
+        ("SetQuarantine", "node quarantine cork"),
+        ("SetPhase", "phase set installation --all"),
+    ];
+    let children = commands.map(|(method, line)| {
+        let before = journalled(&world, method);
+        let child = command(&Vec::from_iter(line.split(' ').chain(["--timeout", "10m"])))
+            .env("DSI_PROFILE", &world.cluster.profile_directory)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn();
+        block_until(line, || journalled(&world, method) > before);
+        child.unwrap()
+    });
+    world.runtime.block_on(world.cluster.first.stop());
+    world.poll(&["node", "list"], |run| run.stdout.contains("colby"));
+    // The commands wait for this node until it is no member.
+    world.dsictl(&["node", "remove", "colby"]).ends(0);
+    for child in children {
+        Run::from(child.wait_with_output().unwrap()).ends(0);
+    }
+    let counts = commands.map(|(method, _)| journalled(&world, method));
+    assert_eq!(counts, [2, 1, 1]);
 }
 
 #[test]

@@ -10,10 +10,9 @@ use clap::Args;
 use dsi_api::v1::{self, KubernetesSettings};
 use ipnet::IpNet;
 use serde::Serialize;
-use tokio::time::Instant;
 
 use self::discovery::{Found, Kubectl};
-use crate::client::session::{self, Session};
+use crate::client::{progress::Change, session::Session};
 use crate::failure::Failure;
 use crate::output::{Output, Report};
 
@@ -124,14 +123,9 @@ pub fn run(arguments: &Kubernetes, session: &Session, output: &Output) -> Result
         };
         if !pods.is_empty() {
             session.with_leader(async |mut client| {
-                let (answer, deadline) = (
-                    client.change_network(request).await,
-                    Instant::now() + PATIENCE,
-                );
-                session::last("accepting the pod networks", answer, deadline, |it| {
-                    it.finished
-                })
-                .await
+                let call = async |request| client.change_network(request).await;
+                let change = Change::store(session, "accepting the pod networks", request, call);
+                change.await?.finish(PATIENCE).await
             })?;
         }
     }

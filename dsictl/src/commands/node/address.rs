@@ -73,7 +73,8 @@ pub fn run(command: AddressCommand, profile: &Path, output: &Output) -> Result<(
         "changing the addresses",
         &session,
         output,
-        async |mut client| client.change_addresses(request).await,
+        request,
+        async |client, request| client.change_addresses(request).await,
     )
 }
 

@@ -6,10 +6,9 @@ use std::{path::Path, time::Duration};
 use clap::Args;
 use dsi_advisor::lockout::Warning;
 use dsi_api::v1;
-use tokio::time::Instant;
 
 use crate::{
-    client::session::{self, Session},
+    client::{progress::Change, session::Session},
     commands::shared::network::Wait,
     failure::Failure,
     output::Output,
@@ -37,9 +36,13 @@ pub fn unblock(arguments: &Unblock, profile: &Path, output: &Output) -> Result<(
         let name = arguments.name.clone();
         return Err(Failure::NotBlocked { name });
     }
-    (arguments.wait).change(ACTION, &session, output, async |mut client| {
-        client.change_network(request).await
-    })
+    (arguments.wait).change(
+        ACTION,
+        &session,
+        output,
+        request,
+        async |client, request| client.change_network(request).await,
+    )
 }
 
 /// Frees the addresses of a node that is released after its removal. A signer may lack the role for that, and the release
@@ -50,10 +53,9 @@ pub fn unblock_released(session: &Session, snid: u32, output: &Output) {
             return Ok(());
         }
         session.with_leader(async |mut client| {
-            let deadline = Instant::now() + RELEASE_TIMEOUT;
-            let answer = client.change_network(request).await;
-            let progress = session::last(ACTION, answer, deadline, |progress| progress.finished);
-            progress.await.map(drop)
+            let call = async |request| client.change_network(request).await;
+            let change = Change::store(session, ACTION, request, call).await?;
+            change.finish(RELEASE_TIMEOUT).await.map(drop)
         })
     });
     if let Err(failure) = unblocked {

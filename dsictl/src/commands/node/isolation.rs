@@ -12,14 +12,13 @@ use clap::Args;
 use dsi_api::v1;
 use dsi_storage::files::AtomicFile;
 use serde::Serialize;
-use tokio::time::Instant;
-use tonic::{Response, Streaming};
 
 use super::release::{self, Released};
 use crate::{
     client::{
         nodes,
-        session::{self, Client, Session},
+        progress::Change,
+        session::{Client, Session},
     },
     commands::shared::{
         network::write_offline,
@@ -89,21 +88,9 @@ impl<'a> Peers<'a> {
 }
 
 impl Rejection {
-    /// Follows a stored change, and returns the last report.
-    async fn follow<M>(
-        &self,
-        change: &str,
-        stream: Response<Streaming<M>>,
-        peers: impl Fn(&M) -> Peers<'_>,
-    ) -> Result<M, Failure> {
-        let is_done = |progress: &M| {
-            let peers = peers(progress);
-            let has_quorum = |quorum| peers.blocking() >= peers.needed(quorum);
-            peers.waiting.is_empty() || self.quorum.is_some_and(has_quorum)
-        };
-        let deadline = Instant::now() + self.timeout;
-        let last = session::last("waiting for the nodes", Ok(stream), deadline, is_done).await;
-        last.map_err(Failure::after_storing(change))
+    /// Whether the quorum, if there is one, rejects the node.
+    fn has_quorum(&self, peers: &Peers<'_>) -> bool {
+        (self.quorum).is_some_and(|quorum| peers.blocking() >= peers.needed(quorum))
     }
 
     /// Fails unless the quorum rejects the node, or else every node that must.
@@ -183,11 +170,19 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
     let change = format!("`{}` is removed", arguments.name);
     let rejection = &arguments.rejection;
     let (removed, rejected) = session.with_leader(async |mut client| {
-        let answer = client.remove_node(request).await;
-        let stream = answer.map_err(Failure::server("removing the node"))?;
-        let progress = rejection
-            .follow(&change, stream, |progress| Peers::of_removal(progress))
-            .await?;
+        let call = async |request| client.remove_node(request).await;
+        let stored = Change::store(&session, "removing the node", request, call).await?;
+        // Only the leader that removes the node still knows its addresses.
+        let mut gaps = None;
+        let last = stored.follow(rejection.timeout, |progress| {
+            let gaps = gaps.get_or_insert_with(|| progress.gaps.clone()).as_ref();
+            Ok(rejection.has_quorum(&Peers {
+                gaps,
+                ..Peers::of_removal(progress)
+            }))
+        });
+        let mut progress = last.await.map_err(Failure::after_storing(&change))?;
+        progress.gaps = gaps.unwrap_or(progress.gaps);
         let peers = Peers::of_removal(&progress);
         let rejected = rejection
             .require(&change, peers, &session, &mut client)
@@ -277,11 +272,12 @@ pub fn quarantine(arguments: &Quarantine, profile: &Path, output: &Output) -> Re
     let rejection = &arguments.rejection;
     let session = Session::open(profile)?;
     let (progress, rejected) = session.with_leader(async |mut client| {
-        let answer = client.set_quarantine(request).await;
-        let stream = answer.map_err(Failure::server(CHANGING_QUARANTINE))?;
-        let progress = rejection
-            .follow(&change, stream, |progress| Peers::of_quarantine(progress))
-            .await?;
+        let call = async |request| client.set_quarantine(request).await;
+        let stored = Change::store(&session, CHANGING_QUARANTINE, request, call).await?;
+        let last = stored.follow(rejection.timeout, |progress| {
+            Ok(rejection.has_quorum(&Peers::of_quarantine(progress)))
+        });
+        let progress = last.await.map_err(Failure::after_storing(&change))?;
         let peers = Peers::of_quarantine(&progress);
         let rejected = rejection
             .require(&change, peers, &session, &mut client)
@@ -319,10 +315,11 @@ pub fn restore(arguments: &Restore, profile: &Path, output: &Output) -> Result<(
         name: arguments.name.clone(),
         ..v1::SetQuarantineRequest::default()
     };
-    let progress = Session::open(profile)?.with_leader(async |mut client| {
-        let deadline = Instant::now() + arguments.timeout;
-        let answer = client.set_quarantine(request).await;
-        session::last(CHANGING_QUARANTINE, answer, deadline, |m| m.finished).await
+    let session = Session::open(profile)?;
+    let progress = session.with_leader(async |mut client| {
+        let call = async |request| client.set_quarantine(request).await;
+        let stored = Change::store(&session, CHANGING_QUARANTINE, request, call).await?;
+        stored.finish(arguments.timeout).await
     })?;
     let node = progress.node.unwrap_or_default();
     let restored = Restored {

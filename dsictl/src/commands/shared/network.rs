@@ -11,11 +11,13 @@ use clap::Args;
 use dsi_api::network::{self, Transport};
 use dsi_api::v1;
 use serde::Serialize;
-use tokio::time::Instant;
-use tonic::{Response, Status, Streaming};
+use tonic::Request;
 
 use crate::{
-    client::session::{self, Client, Session},
+    client::{
+        progress::{Change, Reports},
+        session::{Client, Session},
+    },
     failure::Failure,
     output::{Output, Report},
 };
@@ -114,17 +116,18 @@ impl Report for Applied {
 
 impl Wait {
     /// Changes addresses or network settings, and reports which nodes have applied the change.
-    pub fn change(
+    pub fn change<R: Clone>(
         &self,
         action: &'static str,
         session: &Session,
         output: &Output,
-        call: impl AsyncFnOnce(Client) -> Result<Response<Streaming<v1::NetworkProgress>>, Status>,
+        request: R,
+        call: impl AsyncFn(&mut Client, Request<R>) -> Reports<v1::NetworkProgress>,
     ) -> Result<(), Failure> {
-        let progress = session.with_leader(async |client| {
-            let answer = call(client).await;
-            let deadline = Instant::now() + self.timeout;
-            session::last(action, answer, deadline, |m| m.finished).await
+        let progress = session.with_leader(async |mut client| {
+            let call = async |request| call(&mut client, request).await;
+            let change = Change::store(session, action, request, call).await?;
+            change.finish(self.timeout).await
         })?;
         let applied = Applied {
             done: progress.done,

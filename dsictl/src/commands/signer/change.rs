@@ -124,7 +124,7 @@ fn change(
         output.line(&Step::Plan(Plan::of(signers, &proposal, own)?))?;
         proposal.sign(&signer)?;
         let file = PathBuf::from(format!("signers-{}.unsigned", signers.version() + 1));
-        submit(&mut client, &proposal, &file, waiting, output)
+        submit(&session, &mut client, &proposal, &file, waiting, output)
             .await
             .map(drop)
     })
@@ -187,7 +187,7 @@ pub fn agree(arguments: &SignerSign, profile: &Path, output: &Output) -> Result<
             }
             proposal.sign(&signer)?;
         }
-        submit(&mut client, &proposal, file, &arguments.waiting, output)
+        submit(&session, &mut client, &proposal, file, &arguments.waiting, output)
         .await
         .map(drop)
     })

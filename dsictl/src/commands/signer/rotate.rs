@@ -125,7 +125,7 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
             proposal.sign(&new)?;
             let file = PathBuf::from(format!("signers-{}.unsigned", signers.version() + 1));
             let waiting = &arguments.waiting;
-            let sent = submit(&mut client, &proposal, &file, waiting, output).await;
+            let sent = submit(&session, &mut client, &proposal, &file, waiting, output).await;
             // The servers have stored the signer change even if a node has not confirmed it.
             in_force = matches!(sent, Ok(true) | Err(Failure::SignersNotKnown { .. }));
             if !in_force {

@@ -15,7 +15,6 @@ use dsi_bundle::{
 use dsi_engine::SignerSet;
 use dsi_storage::files;
 use serde::Serialize;
-use tokio::time::Instant;
 use tonic::Code;
 
 use super::{
@@ -23,7 +22,10 @@ use super::{
     proposal::{GrantChange, Proposal},
 };
 use crate::{
-    client::session::{Client, Progress},
+    client::{
+        progress::Change,
+        session::{Client, Session},
+    },
     failure::Failure,
     output::{Output, Report},
 };
@@ -172,6 +174,7 @@ impl Report for Step {
 /// Sends a signer change that has all required signatures, and follows it to the nodes; otherwise writes it to a file
 /// for the other signers. Returns whether it was sent.
 pub async fn submit(
+    session: &Session,
     client: &mut Client,
     proposal: &Proposal,
     file: &Path,
@@ -196,9 +199,9 @@ pub async fn submit(
         }
         Err(fault) => return Err(Failure::Signers(fault)),
     }
-    let deadline = Instant::now() + waiting.timeout;
-    let answer = match client.change_signers(proposal.to_request()).await {
-        Err(status) if status.code() == Code::PermissionDenied => {
+    let call = async |request| client.change_signers(request).await;
+    let change = match Change::store(session, CHANGING, proposal.to_request(), call).await {
+        Err(Failure::Server { status, .. }) if status.code() == Code::PermissionDenied => {
             files::write_public(file, &proposal.to_file())?;
             return Err(Failure::NotSubmitted {
                 noun: "signer",
@@ -206,24 +209,19 @@ pub async fn submit(
                 status,
             });
         }
-        answer => answer,
+        stored => stored?,
     };
-    let mut progress = Progress::new(answer.map_err(Failure::server(CHANGING))?, deadline);
-    let mut nodes = vec!["any node".to_owned()];
-    while let Some(message) = progress.next().await.map_err(Failure::server(CHANGING))? {
-        nodes.clone_from(&message.waiting);
-        output.line(&Step::Stored {
-            version: message.version,
-            known: message.done,
-            waiting: message.waiting,
-            away: message.away,
-        })?;
-        if message.finished && nodes.is_empty() {
-            return Ok(true);
-        }
-        if message.finished {
-            break;
-        }
+    let last = change.follow(waiting.timeout, |report| {
+        let step = Step::Stored {
+            version: report.version,
+            known: report.done.clone(),
+            waiting: report.waiting.clone(),
+            away: report.away.clone(),
+        };
+        output.line(&step).map(|()| false)
+    });
+    match last.await?.waiting {
+        nodes if nodes.is_empty() => Ok(true),
+        nodes => Err(Failure::SignersNotKnown { nodes }),
     }
-    Err(Failure::SignersNotKnown { nodes })
 }

@@ -81,6 +81,7 @@ pub(super) async fn recover(
         proposal.sign(&code_signer)?;
         proposal.sign(&new)?;
         let sent = submit(
+            session,
             client,
             &proposal,
             Path::new(REFUSED),
