@@ -87,9 +87,10 @@ pub(crate) fn get<'a>(zone: ScId, address: Address, held: &'a Held<'_>) -> Optio
     KNOWN.get(Key(address, zone.0), held)
 }
 
-/// The number by which the manager tells a socket's DNS replies from those of others.
+/// The number by which the manager tells a socket's DNS replies from those of others. It includes
+/// the port, because a client's next socket often gets the memory of its last one.
 pub(crate) fn stream_id(sock: SockRef<'_>) -> u64 {
-    records::hash(&[sock.key() as u64])
+    records::hash(&[sock.key() as u64, sock.port().into()])
 }
 
 /// Handles the netlink command `hosts-set`: adds, replaces or removes resolved addresses.

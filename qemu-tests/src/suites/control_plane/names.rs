@@ -548,9 +548,8 @@ fn one_connection(cluster: &mut Cluster) -> TestResult {
     let colby = cluster.node("colby")?;
     follower.wait_line("connection 1 ")?;
     ask_for(colby, 2)?;
-    // The manager may reset the new connection too, so any later one can carry the answer that counts.
-    until_ok(colby, "tcp/198.18.8.2/80")?;
-    expect(colby, APP, "tcp/198.18.8.3/80 denied")?;
+    follower.wait_line(&format!("connection 1 {}", name(2)))?;
+    expect(colby, APP, "tcp/198.18.8.2/80 ok\ntcp/198.18.8.3/80 denied")?;
     follower.stop().map(drop)
 }
 
