@@ -16,7 +16,7 @@ use dsi_transport::servers;
 use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
-use tokio::sync::{OnceCell, mpsc};
+use tokio::sync::{OnceCell, mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::members::Member;
@@ -70,6 +70,10 @@ struct Shared {
     taken: Mutex<Vec<Instant>>,
     /// The errors that the managers found in the server's messages.
     faults: Mutex<Vec<String>>,
+    /// Whether the first managers offer to hold snapshots.
+    holding: watch::Sender<bool>,
+    /// How many snapshots they have received.
+    snapshots: AtomicUsize,
 }
 
 impl Fleet {
@@ -85,6 +89,8 @@ impl Fleet {
                 waits: Mutex::default(),
                 taken: Mutex::default(),
                 faults: Mutex::default(),
+                holding: watch::Sender::new(true),
+                snapshots: AtomicUsize::default(),
             }),
             known: Vec::new(),
             running: JoinSet::new(),
@@ -133,6 +139,18 @@ impl Fleet {
         let taken = std::mem::take(&mut *self.shared.taken.lock());
         let half = taken.get(self.known.len() / 2);
         Ok(*half.ok_or("most managers were sent no delta")?)
+    }
+
+    /// Has the first managers connect again, with or without the offer to hold snapshots.
+    pub fn set_holding(&self, is_holding: bool) {
+        let holders = self.known.iter().take(dsi_api::SNAPSHOT_HOLDERS);
+        holders.for_each(|known| known.store(0, Ordering::Relaxed));
+        self.shared.holding.send_replace(is_holding);
+    }
+
+    /// How many snapshots the holders have received together.
+    pub fn snapshots(&self) -> usize {
+        self.shared.snapshots.load(Ordering::Relaxed)
     }
 
     /// Fails if any manager received an invalid message.
@@ -188,8 +206,15 @@ struct Manager {
 
 async fn run(mut manager: Manager) {
     let mut pause = PAUSE[0];
+    let is_holder = manager.snid as usize <= dsi_api::SNAPSHOT_HOLDERS;
+    let mut holding = manager.shared.holding.subscribe();
     loop {
-        match manager.serve(&mut pause).await {
+        let holds_snapshots = is_holder && *holding.borrow_and_update();
+        let served = tokio::select! {
+            served = manager.serve(&mut pause, holds_snapshots) => served,
+            _ = holding.changed(), if is_holder => Ok(()),
+        };
+        match served {
             Ok(()) => {}
             // An unreachable server is expected while it starts.
             Err(Lost::Unreachable) => {}
@@ -215,7 +240,7 @@ impl From<Failure> for Lost {
 
 impl Manager {
     /// Finds the leader, connects, and handles its messages until the connection ends.
-    async fn serve(&mut self, pause: &mut Duration) -> Result<(), Lost> {
+    async fn serve(&mut self, pause: &mut Duration, holds_snapshots: bool) -> Result<(), Lost> {
         let servers = &self.shared.profile.cluster.servers;
         let leader = servers::connect(servers, &self.credentials).await;
         let channel = leader.map_err(|_| Lost::Unreachable)?.channel;
@@ -224,8 +249,6 @@ impl Manager {
             let sent = say.send(FromManager { body: Some(body) }).await;
             sent.map_err(|_| Lost::Unreachable)
         };
-        let holds_snapshots = self.snid as usize <= dsi_api::SNAPSHOT_HOLDERS
-            && std::env::var_os("DSI_NO_SNAPSHOTS").is_none();
         say(from_manager::Body::Hello(v1::Hello {
             protocol: dsi_api::PROTOCOL,
             image_format: dsi_engine::image::FORMAT,
@@ -246,7 +269,7 @@ impl Manager {
         let mut incoming = incoming.ok_or(Lost::Unreachable)?;
         let mut holding = tokio::task::JoinSet::new();
         if holds_snapshots {
-            holding.spawn(hold_snapshots(channel.clone()));
+            holding.spawn(hold_snapshots(channel.clone(), self.shared.clone()));
         }
         let (mut reports, mut requested) = (Some(self.reports()), None::<Instant>);
 
@@ -337,7 +360,10 @@ impl Manager {
 }
 
 /// Receives each snapshot for the recovery code, as a holder does.
-async fn hold_snapshots(channel: tonic::transport::Channel) -> Result<(), tonic::Status> {
+async fn hold_snapshots(
+    channel: tonic::transport::Channel,
+    shared: Arc<Shared>,
+) -> Result<(), tonic::Status> {
     let mut client = v1::snapshots_client::SnapshotsClient::new(channel);
     let mut held = None;
     loop {
@@ -346,5 +372,8 @@ async fn hold_snapshots(channel: tonic::transport::Channel) -> Result<(), tonic:
         while let Some(part) = parts.message().await? {
             held = held.or(part.head);
         }
+        shared
+            .snapshots
+            .fetch_add(held.iter().count(), Ordering::Relaxed);
     }
 }

@@ -35,6 +35,9 @@ const TIMEOUT: Duration = Duration::from_secs(1800);
 /// The polling interval of every wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// How often the changes are repeated without and with holders of snapshots.
+const TURNS: usize = 6;
+
 /// The number of nodes that join the benchmark cluster with tokens. The others are written straight into the server's
 /// store.
 const JOINS: u32 = 32;
@@ -380,6 +383,28 @@ pub async fn measure(load: &Load, log: impl Fn(&str)) -> Result<Vec<Figure>, Fai
         "slowest apply: enforced by 99 %, ms",
         slowest.fold(0.0, f64::max),
     ));
+
+    log("the policy changes, in turns without and with snapshots");
+    let (mut seconds, before) = ([0.0; 2], fleet.snapshots());
+    for is_holding in [false, true].repeat(TURNS) {
+        fleet.set_holding(is_holding);
+        until("the holders are back", all).await?;
+        for _ in 0..load.changes {
+            version += 1;
+            let request = author.request(version, policy::document(load.rules, version))?;
+            let request = author.shortened(request).await;
+            seconds[usize::from(is_holding)] += author.apply(request, load.managers).await?.most;
+        }
+    }
+    let mean = |seconds: f64| 1e3 * seconds / (TURNS * load.changes) as f64;
+    figures.extend([
+        ("mean for 99 % without snapshots, ms", mean(seconds[0])),
+        ("mean for 99 % with snapshots, ms", mean(seconds[1])),
+        (
+            "snapshots received meanwhile",
+            (fleet.snapshots() - before) as f64,
+        ),
+    ]);
 
     log("the policy changes, and is sent whole");
     version += 1;
