@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Hooks for the life of credentials, and for their use by io_uring.
+//! Hooks for the life of credentials, for a change of uid, and for their use by io_uring.
 
 use super::define::entries;
 use super::errno::{errno, status};
-use crate::hooks::processes::cred;
+use crate::hooks::processes::{cred, user};
 use crate::sys::bindings;
 use crate::sys::task::CredRef;
 use kernel::ffi::c_int;
@@ -30,6 +30,14 @@ entries! {
         // SAFETY: the hook's arguments.
         let (new, old) = unsafe { (CredRef::from_raw(new), CredRef::from_raw(old)) };
         cred::transferred(new, old);
+    }
+
+    fn dsm_hook_task_fix_setuid(new: *mut bindings::cred, old: *const bindings::cred, _flags: c_int) -> c_int {
+        // SAFETY: the hook's arguments.
+        match unsafe { (CredRef::from_raw(new), bindings::dsm_new_user(new, old)) } {
+            (_, 0) => 0,
+            (new, uid) => errno(user::becomes(new, uid), EPERM),
+        }
     }
 
     fn dsm_hook_uring_override_creds(new: *const bindings::cred) -> c_int {

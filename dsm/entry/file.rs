@@ -7,7 +7,7 @@ use super::errno::errno;
 use super::inode::on_change;
 use crate::engine::files::Access;
 use crate::engine::machine::{Part, PROC};
-use crate::hooks::files::{self, deputies, planted, strict, Change};
+use crate::hooks::files::{self, deputies, links, planted, strict, Change};
 use crate::hooks::packets::protocols::Kind;
 use crate::hooks::processes::{machine, process};
 use crate::hooks::sockets::create;
@@ -135,10 +135,13 @@ entries! {
         // SAFETY: the hook's argument, which holds its dentry.
         let (raw, file) = (file, unsafe { Pinned::new(Dentry::of_file(file)) });
         if opened.reads && file.dentry().magic() == PROC {
-            // SAFETY: the hook's argument.
-            return unsafe { on_proc(raw, opened.writes) };
+            return match links::opened(file.dentry()) {
+                // SAFETY: the hook's argument.
+                Ok(()) => unsafe { on_proc(raw, opened.writes) },
+                refused => errno(refused, EACCES),
+            };
         }
-        let verdict = files::open(file.dentry(), opened.reads, opened.writes);
+        let verdict = files::open(file.dentry(), opened.reads, opened.writes).and(links::opened(file.dentry()));
         errno(verdict.and_then(|()| if is_closed { planted::open_device(file) } else { Ok(()) }), EACCES)
     }
 

@@ -24,6 +24,7 @@ pub(super) fn on_change(file: Dentry<'_>, change: u32, hook: &'static str) -> c_
     let change = match change {
         bindings::DSM_CHANGE_NONE => return 0,
         bindings::DSM_CHANGE_CONTENT => Change::Content,
+        bindings::DSM_CHANGE_OWNER => Change::Owner,
         bindings::DSM_CHANGE_SET_ID => Change::SetId,
         bindings::DSM_CHANGE_SNAPSHOT => Change::Snapshot,
         _ => Change::Attributes,

@@ -19,7 +19,7 @@ pub(crate) mod strict;
 use super::{Refused, Verdict};
 use crate::engine::files::{Access, Area, Closure, FileMode, Request};
 use crate::engine::ScId;
-use crate::state::{files, policy, tasks};
+use crate::state::{files, followed, policy, tasks};
 use crate::sys::files::{self as sys, Dentry, Room};
 use crate::sys::sync::ptrmap::{self, Held};
 use check::{check_in_zone, is_checked, record, Check};
@@ -45,8 +45,10 @@ impl From<Refused> for Obstacle {
 pub(crate) enum Change {
     /// Changes the file's data, size or times.
     Content,
-    /// Changes the file's owner, mode or other attributes.
+    /// Changes the file's group, mode or other attributes.
     Attributes,
+    /// Gives the file to another uid.
+    Owner,
     /// Makes the file a set-id program, or gives it capabilities.
     SetId,
     /// Creates or deletes a btrfs snapshot in the directory. A snapshot exposes copies of files
@@ -85,7 +87,7 @@ pub(crate) fn is_known_open(
     let Some(view) = files::view(held) else {
         return true;
     };
-    if !view.is_current_at(device, words) {
+    if !view.is_current_at(device, words) || followed::planter().is_some() {
         return false;
     }
     let at = view.places.at(&view.rules.tree, device, words);
@@ -150,6 +152,9 @@ pub(crate) fn change(file: Dentry<'_>, change: Change, hook: &'static str) -> Ve
     check_in_zone([file], hook, |check| match change {
         Change::Content => check.change(file, Use::Content),
         Change::Attributes => check.change(file, Use::Attributes),
+        Change::Owner => check
+            .change(file, Use::Attributes)
+            .and_then(|()| refuse_giving_away(check, file)),
         Change::SetId => check
             .change(file, Use::Attributes)
             .and_then(|()| check.allow_only_as_copy(file, "set_id")),
@@ -159,6 +164,17 @@ pub(crate) fn change(file: Dentry<'_>, change: Change, hook: &'static str) -> Ve
             .change(file, Use::Attributes)
             .and_then(|()| refuse_removing_link(check, file)),
     })
+}
+
+/// Prevents root in an account from making a file another user's, as which cron, for example, would run it.
+fn refuse_giving_away(check: &Check<'_>, file: Dentry<'_>) -> Verdict {
+    match check.tree().accounts().user_of(check.zone) {
+        Some(_) => {
+            let refusal = check.tree().refuse(check.mode_or(FileMode::Confined));
+            check.enforce_decision(refusal, file, "give")
+        }
+        None => Ok(()),
+    }
 }
 
 /// Decides whether the process may create a file with this name.

@@ -10,4 +10,5 @@ pub(crate) mod exec;
 pub(crate) mod machine;
 pub(crate) mod process;
 pub(crate) mod programs;
+pub(crate) mod user;
 pub(crate) mod workload;

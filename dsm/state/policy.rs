@@ -123,7 +123,8 @@ pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
 pub(crate) fn tells_nodes_apart(zone: ScId, held: &Held<'_>) -> bool {
     IN_FORCE.get(held).is_some_and(|in_force| {
         let zones = in_force.told_apart.as_ref();
-        zones.is_none_or(|it| it.binary_search(&zone).is_ok())
+        let class = in_force.meta.accounts().class_of(zone);
+        zones.is_none_or(|it| it.binary_search(&class).is_ok())
     })
 }
 

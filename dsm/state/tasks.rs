@@ -20,6 +20,8 @@ struct Task {
     // Whether the policy assigned containers to the task's zone when the task entered it. This is
     // stored because a later policy may not define the zone at all.
     is_container: AtomicBool,
+    // Whether the task has entered its zone by taking a uid, and has executed no program since.
+    awaits_program: AtomicBool,
 }
 
 impl Task {
@@ -28,6 +30,7 @@ impl Task {
             scid: AtomicU32::new(scid.0),
             pending: AtomicU64::new(pending),
             is_container: AtomicBool::new(false),
+            awaits_program: AtomicBool::new(false),
         }
     }
 }
@@ -123,13 +126,38 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     let Some(parent) = task::current() else {
         return Ok(());
     };
-    let (scid, is_container) =
-        ptrmap::read(|held| (scid(parent, held), is_container(parent, held)));
+    let Some((scid, flags)) = ptrmap::read(|held| {
+        let entry = TASKS.get(parent.key(), held)?;
+        let flags =
+            [&entry.is_container, &entry.awaits_program].map(|it| it.load(Ordering::Relaxed));
+        Some((ScId(entry.scid.load(Ordering::Relaxed)), flags))
+    }) else {
+        return Ok(());
+    };
     set(child, scid, Context::Process)?;
-    if is_container {
+    if flags[0] {
         set_container(child, true);
     }
+    if flags[1] {
+        await_program(child);
+    }
     Ok(())
+}
+
+/// Records that a task has entered its zone by taking a uid. That holds until it executes a program.
+pub(crate) fn await_program(task: TaskRef<'_>) {
+    ptrmap::read(|held| {
+        if let Some(entry) = TASKS.get(task.key(), held) {
+            entry.awaits_program.store(true, Ordering::Relaxed);
+        }
+    });
+}
+
+/// Whether [`await_program`] holds for a task.
+pub(crate) fn awaits_program(task: TaskRef<'_>, held: &Held<'_>) -> bool {
+    TASKS
+        .get(task.key(), held)
+        .is_some_and(|entry| entry.awaits_program.load(Ordering::Relaxed))
 }
 
 /// Whether a task counts as part of a container. It does if it entered its zone while the policy
@@ -179,6 +207,7 @@ pub(crate) fn commit(task: TaskRef<'_>) -> [ScId; 2] {
         let Some(entry) = TASKS.get(task.key(), held) else {
             return [ScId::DEFAULT; 2];
         };
+        entry.awaits_program.store(false, Ordering::Relaxed);
         let pending = entry.pending.load(Ordering::Relaxed);
         let (from, to) = ((pending >> 32) as u32, pending as u32);
         let taken = entry
@@ -207,15 +236,17 @@ impl Entry for Task {
                 scid.into(),
                 pending,
                 self.is_container.load(Ordering::Relaxed).into(),
+                self.awaits_program.load(Ordering::Relaxed).into(),
             ],
             &[],
         );
     }
 
     fn import(record: &Record<'_>) -> Self {
-        let [_, scid, pending, is_container] = record.first();
+        let [_, scid, pending, is_container, awaits_program] = record.first();
         Self {
             is_container: AtomicBool::new(is_container != 0),
+            awaits_program: AtomicBool::new(awaits_program != 0),
             ..Self::new(ScId(scid as u32), pending)
         }
     }

@@ -162,6 +162,18 @@ impl<'a> Dentry<'a> {
         unsafe { bindings::dsm_is_standard_stream(self.0) }
     }
 
+    /// Whether it is a pseudo-terminal that controls the running process. Process context.
+    pub(crate) fn is_controlling_terminal(self) -> bool {
+        // SAFETY: only the address is looked at.
+        unsafe { bindings::dsm_is_controlling_terminal(self.0) }
+    }
+
+    /// Whether it is the root directory of the running process, outside any user namespace. Process context.
+    pub(crate) fn is_own_root(self) -> bool {
+        // SAFETY: only the address is looked at.
+        unsafe { bindings::dsm_is_own_root(self.0) }
+    }
+
     /// Copies its name.
     pub(crate) fn name(self, name: &mut [u8; 255]) -> &[u8] {
         // SAFETY: the dentry is kept, by the type's promise; the buffer has as much room as is said.
@@ -259,6 +271,11 @@ impl Inode {
         self.is_directory() && self.mode & 0o1002 == 0o1002
     }
 
+    /// Whether it is a directory in which users remove only their own files.
+    pub(crate) fn is_sticky(&self) -> bool {
+        self.is_directory() && self.mode & 0o1000 != 0
+    }
+
     /// Whether it is a program that runs as its owner or its group.
     pub(crate) fn is_set_id(&self) -> bool {
         self.mode & Self::TYPE == 0o10_0000 && is_set_id(self.mode)
@@ -316,6 +333,12 @@ pub(crate) fn opens_by_handle() -> bool {
 pub(crate) fn call_signature() -> u64 {
     // SAFETY: called in process context.
     unsafe { bindings::dsm_call_signature() }
+}
+
+/// A hash of the path that the running system call opens or connects to; 0 if it is unknown. Process context; does not sleep.
+pub(crate) fn call_path() -> u32 {
+    // SAFETY: called in process context.
+    unsafe { bindings::dsm_call_path() }
 }
 
 /// Whether the running system call neither opens nor changes the file that it looks up.

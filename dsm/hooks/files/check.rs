@@ -14,7 +14,7 @@ use crate::engine::{Class, Decision, Reason, ScId, SystemPermission, Told};
 use crate::hooks::processes::{self, cred};
 use crate::hooks::{enforce, refuse, suppress_repeats, AuditContext, Object, Refused, Verdict};
 use crate::state::files::{self, View};
-use crate::state::{objects, policy, records, tasks};
+use crate::state::{followed, objects, policy, records, tasks};
 use crate::sys::files::{acting, Acting, Dentry, Heap, Inode, Room};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
@@ -30,6 +30,8 @@ pub(super) struct Check<'a> {
     /// process acts with another zone's credentials, as when overlayfs accesses a layer; the full
     /// check then applies to that other zone.
     pub(super) private_only: bool,
+    /// Whether `zone` has only made the link through which the running process reaches a file.
+    is_for_planter: bool,
     pub(super) hook: &'static str,
 }
 
@@ -79,6 +81,7 @@ fn check_acting_zones<E: From<Refused>>(
             held,
             zone,
             private_only,
+            is_for_planter: false,
             hook,
         };
         if renewed.is_err() {
@@ -131,6 +134,7 @@ impl<'a> Check<'a> {
             held,
             zone,
             private_only: false,
+            is_for_planter: false,
             hook,
         }
     }
@@ -186,7 +190,23 @@ impl<'a> Check<'a> {
 
     /// Evaluates and enforces the rules for an access to a file, or for its creation.
     pub(super) fn access(&self, file: Dentry<'_>, access: Access, usage: Use) -> Verdict {
-        self.enforce_decision(self.decide(file, access, usage), file, access.name())
+        self.enforce_decision(self.decide(file, access, usage), file, access.name())?;
+        followed::planter().map_or(Ok(()), |zone| self.access_for(zone, file, access, usage))
+    }
+
+    /// Requires that the zone whose link has led to a file has the same access to it.
+    #[cold]
+    fn access_for(&self, zone: ScId, file: Dentry<'_>, access: Access, usage: Use) -> Verdict {
+        let planter = Self {
+            zone,
+            is_for_planter: true,
+            ..*self
+        };
+        let result = FileDecision {
+            owner: zone,
+            ..planter.decide(file, access, usage)
+        };
+        self.enforce_decision(result, file, "follow")
     }
 
     /// Checks an operation that changes a file without opening it, such as `chmod`. In a kernel
@@ -222,7 +242,8 @@ impl<'a> Check<'a> {
     pub(super) fn decide(&self, file: Dentry<'_>, access: Access, usage: Use) -> FileDecision {
         let (tree, request, mut room) = (self.tree(), self.request(access), Room::new());
         let at = self.locate(file, &mut room);
-        let object = File::new(file, (access, usage), at.as_ref(), self.held);
+        let mut object = File::new(file, (access, usage), at.as_ref(), self.held);
+        object.is_for_planter = self.is_for_planter;
         match &at {
             _ if object.inode.magic == machine::MQUEUE => {
                 self.decide_by_path(&request, b"/dev/mqueue", &object)

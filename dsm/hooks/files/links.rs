@@ -6,12 +6,15 @@
 //!
 //! Programs such as logrotate and systemd work as root in a service's directories. If the service
 //! put a link to another place there, they would read or write that place on its behalf. An
-//! unconfined process therefore may not follow such a link. A confined process may, because its own
-//! rules still apply to the target.
+//! unconfined process therefore may not follow such a link. A confined process may, but the file
+//! that it reaches must be open to the link's maker too, so that a shared server is no bridge.
 
-use super::check::Check;
+use super::check::{is_checked, Check};
+use super::object::{Use, MAX_DEPTH};
 use super::planted::{self, Exposure};
-use crate::engine::files::{leads_within, levels_up, with_move, FileMode, PathBuf, Position};
+use crate::engine::files::{
+    leads_within, levels_up, stays_below, with_move, Access, FileMode, PathBuf, Position,
+};
 use crate::engine::{machine, ScId};
 use crate::hooks::{Refused, Verdict};
 use crate::state::files::{self, lookup};
@@ -30,7 +33,9 @@ pub(crate) fn needs_check(link: Dentry<'_>) -> bool {
         return reopens_planted_handle(link);
     }
     ptrmap::read(|held| {
-        unseen_version(link, held).is_some() || suspect_exposure(link, held).is_some()
+        unseen_version(link, held).is_some()
+            || suspect_exposure(link, held).is_some()
+            || foreign_exposure(link, held).is_some()
     })
 }
 
@@ -94,6 +99,22 @@ fn suspect_exposure(link: Dentry<'_>, held: &Held<'_>) -> Option<Exposure> {
     planted::exposure(&follower(held)?, link).filter(|_| !sys::only_looks_or_executes())
 }
 
+/// The exposure of a link that the running process, which is confined, follows to open or change a
+/// file, if another zone can have made the link. Links in a container's volumes do not count.
+#[inline(always)]
+fn foreign_exposure(link: Dentry<'_>, held: &Held<'_>) -> Option<Exposure> {
+    let check = planted::running("inode_follow_link", held).filter(|check| {
+        is_checked(check.zone)
+            && check.tree().guards_all_followers()
+            && check.mode() != FileMode::Open
+            && !sys::only_looks_or_executes()
+    })?;
+    planted::exposure(&check, link).filter(|exposure| {
+        exposure.writer().is_some_and(|zone| zone != check.zone)
+            && matches!(acting(held), Acting::Itself)
+    })
+}
+
 /// Decides whether the process may follow a symbolic link. Sleeps.
 #[cold]
 pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
@@ -111,10 +132,77 @@ pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
     if let Some(version) = ptrmap::read(|held| unseen_version(dentry, held)) {
         files::learn(version, target.unwrap_or_default(), &inside);
     }
+    if let Some(exposure) = ptrmap::read(|held| foreign_exposure(dentry, held)) {
+        return remember_planter((link, target), exposure, &inside);
+    }
     match ptrmap::read(|held| suspect_exposure(dentry, held)) {
         Some(exposure) => check_target((link, target), exposure, Lookup::of_call(), &inside),
         None => Ok(()),
     }
+}
+
+/// Lets a confined process follow a link, and has the rest of its call checked for the link's maker
+/// too. A check of the target's text would race with renames. Sleeps.
+fn remember_planter(
+    (link, target): (Pinned<'_>, Option<&[u8]>),
+    exposure: Exposure,
+    inside: &Sleeper,
+) -> Verdict {
+    let Some(marked) = exposure.planter(link, inside) else {
+        return Ok(());
+    };
+    let planter = ptrmap::read(|held| {
+        let Some(check) = planted::running("inode_follow_link", held) else {
+            return Ok(None);
+        };
+        // The mark may name a zone of an earlier policy.
+        let class = check.tree().accounts().class_of(marked);
+        let planter = exposure
+            .writers
+            .only()
+            .filter(|it| *it != class)
+            .unwrap_or(marked);
+        let is_harmless = |target| is_harmless(&check, (link.dentry(), target), exposure);
+        let is_writer = || {
+            let result = check.decide(link.dentry(), Access::Write, Use::Attributes);
+            result.decision.is_by_right()
+        };
+        match planter {
+            _ if planter == check.zone => Ok(None),
+            // Where a file system has no marks, a link of one of several writers may be its own.
+            ScId::KERNEL if is_writer() || target.is_some_and(is_harmless) => Ok(None),
+            _ if planter.is_zone() && followed::planter().is_none_or(|it| it == planter) => {
+                Ok(Some(planter))
+            }
+            // The maker is unknown, or the look-up has already followed another zone's link.
+            _ => {
+                followed::take_planter();
+                let denial = exposure.denial(&check, planter);
+                check
+                    .enforce_decision(denial, link.dentry(), "follow")
+                    .map(|()| None)
+            }
+        }
+    })?;
+    planter.map_or(Ok(()), |zone| {
+        followed::set_planter(zone).map_err(|_| Refused)
+    })
+}
+
+/// Ends the look-up of a file that is being opened. Another zone's link may not lead into `/proc`,
+/// whose files show the follower's own secrets.
+#[inline(always)]
+pub(crate) fn opened(file: Dentry<'_>) -> Verdict {
+    let Some(planter) = followed::take_planter().filter(|_| file.is_internal()) else {
+        return Ok(());
+    };
+    ptrmap::read(|held| {
+        planted::running("file_open", held).map_or(Ok(()), |check| {
+            let mut denial = check.tree().refuse(check.tree().mode(planter));
+            denial.owner = planter;
+            check.enforce_decision(denial, file, "follow")
+        })
+    })
 }
 
 /// Decides whether the process may read a symbolic link. systemd resolves many paths itself, such
@@ -186,9 +274,18 @@ fn check_target(
 }
 
 /// Whether the target of a symbolic link that a confined zone created stays within that zone's
-/// writable paths or container volume.
+/// writable paths or container volume. An account's must stay within the directories that it owns.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn is_harmless(check: &Check<'_>, (link, target): (Dentry<'_>, &[u8]), exposure: Exposure) -> bool {
+    if exposure.is_an_accounts() {
+        let user = |file: Dentry<'_>| Some(file.inode(check.held)?.user);
+        let above = core::iter::successors(link.parent(check.held), |it| it.parent(check.held));
+        let levels = above
+            .take(MAX_DEPTH)
+            .take_while(|it| user(*it) == user(link))
+            .count();
+        return with_position(link, check.held, |at| stays_below(at, levels, target)) == Some(true);
+    }
     check
         .locate(link, &mut Room::new())
         .is_some_and(|at| leads_within(&at, exposure.writers, target))

@@ -3,10 +3,13 @@
 //! Gives the policy engine the facts about a file or a System V IPC object that its path does not
 //! show, such as its type and creator.
 
-use crate::engine::files::{components, Access, Closure, Creator, Object, PathBuf, Position};
+use crate::engine::files::{
+    components, Access, Closure, Creator, Object, Owner, PathBuf, Position,
+};
 use crate::engine::instance::MAX_PATH;
 use crate::engine::machine::{self, Part};
 use crate::engine::ScId;
+use crate::state::files::{self, View};
 use crate::state::{objects, tasks};
 use crate::sys::files::{acting_user, Dentry, Heap, Inode};
 use crate::sys::sync::ptrmap::Held;
@@ -61,7 +64,7 @@ impl Object for Unchecked {
 }
 
 /// A regular file or directory on the fast path of `open`. Like [`Unchecked`], it reports nothing
-/// that could grant access, except whether every user may read it, which strict zones need.
+/// that could grant access, except its owner, and whether every user may read it.
 pub(super) struct Ordinary<'a>(pub(super) Dentry<'a>, pub(super) &'a Held<'a>);
 
 impl Object for Ordinary<'_> {
@@ -81,6 +84,12 @@ impl Object for Ordinary<'_> {
         false
     }
 
+    #[inline(never)]
+    fn owner(&self, _: bool) -> Owner {
+        let inode = self.0.inode(self.1);
+        inode.map_or(Owner::Nobody, |inode| Owner::User(inode.user))
+    }
+
     #[inline(always)]
     fn closed_levels(&self) -> u32 {
         self.0.closed_levels(self.1)
@@ -92,6 +101,9 @@ pub(super) struct File<'a> {
     dentry: Dentry<'a>,
     pub(super) inode: Inode,
     is_new: bool,
+    /// Whether the question is about the zone that made a link to the file. What the file is to the
+    /// running process, such as its credential, then does not count.
+    pub(super) is_for_planter: bool,
     access: Access,
     usage: Use,
     /// The file's device and its path within its file system. `None` if that path is unknown, and
@@ -116,6 +128,7 @@ impl<'a> File<'a> {
             dentry,
             inode,
             is_new: own.is_none(),
+            is_for_planter: false,
             access,
             usage,
             at: at.filter(|_| inode.magic != machine::MQUEUE),
@@ -126,7 +139,7 @@ impl<'a> File<'a> {
     /// Whether the file is on a file system that PID 1 has not mounted, such as a tmpfs that exists
     /// only in a service's sandbox.
     fn is_sandboxed(&self) -> bool {
-        self.at.is_some_and(|at| !at.is_mounted())
+        !self.is_for_planter && self.at.is_some_and(|at| !at.is_mounted())
     }
 
     /// Whether the operation uses a device in a way that needs a rule. Any zone may write to any
@@ -145,8 +158,11 @@ impl<'a> File<'a> {
         let is_creator = || {
             objects::creator(self.inode.id, self.held) == Creator::Zone(tasks::current(self.held))
         };
-        (self.inode.magic == machine::DEVPTS && (self.is_sandboxed() || is_creator()))
-            || self.dentry.is_standard_stream(self.held)
+        let is_own_pty =
+            || self.is_sandboxed() || is_creator() || self.dentry.is_controlling_terminal();
+        !self.is_for_planter
+            && (self.inode.magic == machine::DEVPTS && is_own_pty()
+                || self.dentry.is_standard_stream(self.held))
     }
 }
 
@@ -218,8 +234,8 @@ impl Object for File<'_> {
     #[inline(never)] // Keeps the path buffers out of the caller's stack frame.
     fn is_own_credential(&self) -> bool {
         let (mut path, mut cgroup) = (PathBuf::ROOT, [0; MAX_PATH]);
-        let Some(task) =
-            task::current().filter(|_| self.at.is_some_and(|at| at.write_path(&mut path)))
+        let Some(task) = task::current()
+            .filter(|_| !self.is_for_planter && self.at.is_some_and(|at| at.write_path(&mut path)))
         else {
             return false;
         };
@@ -289,11 +305,33 @@ impl Object for File<'_> {
     }
 
     fn adopt(&self, zone: ScId) -> bool {
-        adopt(self.inode.id, self.inode.user, zone)
+        !self.is_for_planter && adopt(self.inode.id, self.inode.user, zone)
     }
 
     fn is_adoptable(&self) -> bool {
-        is_adoptable(self.inode.user)
+        !self.is_for_planter && is_adoptable(self.inode.user)
+    }
+
+    fn owner(&self, is_listed: bool) -> Owner {
+        let inode = &self.inode;
+        let is_spool = || {
+            let is_accounts =
+                |view: &View| view.rules.tree.accounts().zone_of(inode.user).is_some();
+            inode.is_sticky() && !files::view(self.held).is_some_and(is_accounts)
+        };
+        let lists_a_top = || {
+            let is_roots = inode.is_directory() && inode.user == 0;
+            is_roots && self.access == Access::Read && (is_listed || self.dentry.is_own_root())
+        };
+        match self.is_new {
+            true if inode.user == acting_user() || is_spool() => Owner::User(acting_user()),
+            true => Owner::Nobody,
+            // `crontab` touches the spool, so that cron reads it again.
+            false if is_spool() && self.usage == Use::Content => Owner::Everybody,
+            // sshd requires that root owns the directory of a chroot.
+            false if lists_a_top() => Owner::Everybody,
+            false => Owner::User(inode.user),
+        }
     }
 }
 

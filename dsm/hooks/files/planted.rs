@@ -29,8 +29,9 @@ pub(super) struct Exposure {
     /// The confined zone that created the file, if that is known without reading the file's
     /// extended attribute. It is known for a file in a shared directory such as `/tmp`. For a
     /// symbolic link in a container volume that cannot store the attribute, it is taken to be the
-    /// container's zone.
-    creator: Option<ScId>,
+    /// container's zone. Below an `own` path, it is the account that owns the file, or
+    /// `ScId::KERNEL` if no zone can have created it.
+    pub(super) creator: Option<ScId>,
 }
 
 /// Returns a [`Check`] for the file accesses of the running process, or `None` if the policy
@@ -45,19 +46,29 @@ pub(super) fn running<'a>(hook: &'static str, held: &'a Held<'a>) -> Option<Chec
 /// there are none. Does not sleep.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> {
+    let accounts = check.tree().accounts();
     // If the file's path cannot be determined, for example because its directories are nested too
     // deeply, assume that any confined zone could have created the file. The caller then reads the
     // creator from the file's `trusted.dsi.zone` attribute.
-    let Some((writers, place)) = check
-        .locate(file, &mut Room::new())
-        .map(|at| check.tree().exposure(&at))
-    else {
+    let Some(((writers, place), is_owned)) = check.locate(file, &mut Room::new()).map(|at| {
+        (
+            check.tree().exposure(&at),
+            !accounts.is_empty() && check.tree().is_in_own_path(&at),
+        )
+    }) else {
         return Some(Exposure {
             writers: Writers::default(),
             creator: None,
         });
     };
     let creator = match place {
+        _ if is_owned && !writers.is_empty() => {
+            match accounts.zone_of(file.inode(check.held)?.user) {
+                // Accounts create nothing there under another uid.
+                None if writers.only().is_some() => Some(ScId::KERNEL),
+                account => account,
+            }
+        }
         _ if !writers.is_empty() => None,
         // Ignore files in a container's root overlay, which is separate from the node's own files.
         Some(Area::Engine) if file.magic() == machine::OVERLAY => return None,
@@ -88,6 +99,11 @@ pub(super) fn volume_owner(check: &Check<'_>, file: Dentry<'_>, skipped: usize) 
 }
 
 impl Exposure {
+    /// Whether the file is an account's, below an `own` path.
+    pub(super) fn is_an_accounts(self) -> bool {
+        self.creator.is_some_and(ScId::is_zone) && !self.writers.is_empty()
+    }
+
     /// Returns the confined zone that created the file, `ScId::KERNEL` if it could be any of
     /// several, or `None` if no confined zone created it. Sleeps.
     pub(super) fn planter(self, file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
@@ -101,8 +117,8 @@ impl Exposure {
     /// Returns the confined zone that can write the file, `ScId::DEFAULT` if several can, or `None`
     /// if none is known to.
     pub(super) fn writer(self) -> Option<ScId> {
-        if self.writers.is_empty() {
-            self.creator
+        if self.writers.is_empty() || self.creator.is_some() {
+            self.creator.filter(|zone| zone.is_zone())
         } else {
             Some(self.writers.only().unwrap_or(ScId::DEFAULT))
         }

@@ -47,7 +47,8 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     if let Some(file) = program.privileged_file() {
         files::planted::execute(file, &inside)?;
     }
-    let parent = ptrmap::read(|held| tasks::scid(task, held));
+    let (parent, awaits_program) =
+        ptrmap::read(|held| (tasks::scid(task, held), tasks::awaits_program(task, held)));
     let launch = launch::current().filter(|_| parent == ScId::DEFAULT);
     let mut buffer = [0; xattr::MAX_LEN + 1];
     // The extended attribute that assigns a program to a zone is normally ignored on a `nosuid`
@@ -86,6 +87,10 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     if found.is_none() && may_be_selected && workload::are_selected() && !task::is_init() {
         found = workload::select(program, in_container);
     }
+    // A process that has only taken its uid still goes to the zone for that user and this program.
+    if awaits_program && is_undecided && !in_container {
+        found = workload::select(program, false).filter(|(_, by)| *by == Match::ProcessAndProgram);
+    }
     let found = found.or(by_container);
     let selected = found.map(|(_, by)| by);
     if let Some((zone, _)) = found {
@@ -105,7 +110,7 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         transition.scid = ScId::DEFAULT;
     }
     // A container's program can be checked only after its zone has been given the container's root.
-    if changes && parent == ScId::DEFAULT {
+    if changes && (parent == ScId::DEFAULT || awaits_program) {
         files::shared::entering(task, transition.scid, &inside).map_err(|_| Refused)?;
     }
     check_program(program, (parent, transition.scid), &inside)?;

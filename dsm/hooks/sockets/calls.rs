@@ -465,8 +465,18 @@ fn await_host(view: &SockView<'_>) {
 /// Decides whether the process may bind the socket to the address.
 pub(crate) fn bind(view: &SockView<'_>) -> Verdict {
     with_call(view, "socket_bind", false, |call| {
-        call.check(SocketPermission::Bind, view.remote_port(), false)
-            .map(drop)
+        let port = view.remote_port();
+        call.check(SocketPermission::Bind, port, false)?;
+        let policy = policy::get(call.held).filter(|it| it.class_of(call.subject) != call.subject);
+        policy.map_or(Ok(()), |policy| {
+            let (ends, flow) = ([call.subject; 2], view.flow());
+            let context =
+                AuditContext::of_call(call.hook, ends, SocketPermission::Bind, Some(&flow));
+            enforce(
+                policy.bind_port(call.subject, view.protocol(), port),
+                &context,
+            )
+        })
     })
 }
 

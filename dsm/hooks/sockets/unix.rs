@@ -12,7 +12,7 @@ use super::identity;
 use crate::engine::{userdb, Decision, ProcessPermission, ScId};
 use crate::hooks::processes::{process, workload};
 use crate::hooks::{allows_all, enforce, record_rule_use, AuditContext, Object, Refused, Verdict};
-use crate::state::{self, files, nodes, policy, sockets, tasks};
+use crate::state::{self, files, followed, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::{self, Context, Held};
 use crate::sys::task::TaskRef;
@@ -110,7 +110,13 @@ fn check_owner_and_name(
     };
     let subject = ptrmap::read(tasks::current);
     let is_activated = || permission == ProcessPermission::UnixConnect && server.init_listens();
-    Access::check((subject, owner), permission, server, is_activated).enforce_decision(hook)
+    // The zone whose link has led to the socket must be allowed to reach it too.
+    let mut subjects = [Some(subject), followed::take_planter()]
+        .into_iter()
+        .flatten();
+    subjects.try_for_each(|subject| {
+        Access::check((subject, owner), permission, server, is_activated).enforce_decision(hook)
+    })
 }
 
 /// Decides whether the process may connect to an AF_UNIX listener. The server's end of the new

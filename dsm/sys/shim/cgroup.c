@@ -57,6 +57,17 @@ u32 dsm_real_user(void)
 	return __kuid_val(current_uid());
 }
 
+static bool has_only(const struct cred *cred, kuid_t user)
+{
+	return uid_eq(cred->uid, user) && uid_eq(cred->euid, user) && uid_eq(cred->suid, user);
+}
+
+/* The uid that a thread takes for good with these credentials. It is 0 if the thread keeps another, or had only this one. */
+u32 dsm_new_user(const struct cred *new, const struct cred *old)
+{
+	return has_only(new, new->uid) && !has_only(old, new->uid) ? __kuid_val(new->uid) : 0;
+}
+
 u32 dsm_task_user(const struct task_struct *task)
 {
 	return __kuid_val(task_cred_xxx(task, euid));

@@ -16,9 +16,13 @@
 #include <linux/ipc.h>
 #include <linux/jhash.h>
 #include <linux/magic.h>
+#include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/seqlock.h>
 #include <linux/termios.h>
+#include <linux/tty.h>
+#include <linux/uaccess.h>
+#include <linux/un.h>
 
 #include <asm/unistd.h>
 #include <asm/word-at-a-time.h>
@@ -286,10 +290,59 @@ bool dsm_is_standard_stream(const struct dentry *dentry)
 	return found;
 }
 
+/* Whether a pseudo-terminal is the running process's controlling terminal. Such a terminal's driver keeps its dentry. */
+bool dsm_is_controlling_terminal(const struct dentry *dentry)
+{
+	guard(spinlock_irqsave)(&current->sighand->siglock);
+	return current->signal->tty && current->signal->tty->driver_data == dentry;
+}
+
+/* Whether it is the root directory of the running process, which no user namespace can have chosen. */
+bool dsm_is_own_root(const struct dentry *dentry)
+{
+	return current_user_ns() == &init_user_ns && current->fs && READ_ONCE(current->fs->root.dentry) == dentry;
+}
+
 /* A number that stays the same during a system call, and seldom does from one call to the next. */
 u64 dsm_call_signature(void)
 {
 	return jhash(task_pt_regs(current), sizeof(struct pt_regs), 0);
+}
+
+/* A hash of how the path begins that the running system call opens or connects to. It is 0 if that cannot be read. */
+u32 dsm_call_path(void)
+{
+	unsigned long arguments[6], path;
+	u32 hash = 0;
+
+	syscall_get_arguments(current, task_pt_regs(current), arguments);
+	switch (in_compat_syscall() ? 0 : dsm_system_call()) {
+#ifdef __NR_open
+	case __NR_open:
+		path = arguments[0];
+		break;
+#endif
+	case __NR_openat:
+	case __NR_openat2:
+		path = arguments[1];
+		break;
+	case __NR_connect:
+		path = arguments[1] + sizeof(sa_family_t);
+		break;
+	default:
+		return 0;
+	}
+	/* A socket's name has at most as many bytes, and need not end with a zero. */
+	for (unsigned int at = 0; at < UNIX_PATH_MAX; at++) {
+		char byte;
+
+		if (copy_from_user_nofault(&byte, (const char __user *)path + at, 1))
+			return 0;
+		if (!byte)
+			break;
+		hash = jhash(&byte, 1, hash);
+	}
+	return hash;
 }
 
 const struct dentry *dsm_file_dentry(const struct file *file)
@@ -365,6 +418,8 @@ u32 dsm_change_of_attributes(const struct dentry *dentry, const struct iattr *at
 		return DSM_CHANGE_NONE;
 	if (valid & ATTR_MODE && d_is_reg(dentry) && is_set_id(attr->ia_mode))
 		return DSM_CHANGE_SET_ID;
+	if (valid & ATTR_UID && !uid_eq(attr->ia_uid, d_inode(dentry)->i_uid))
+		return DSM_CHANGE_OWNER;
 	return valid & (ATTR_MODE | ATTR_UID | ATTR_GID) ? DSM_CHANGE_ATTRIBUTES : DSM_CHANGE_CONTENT;
 }
 

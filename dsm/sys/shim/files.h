@@ -63,6 +63,7 @@ enum dsm_change {
 	DSM_CHANGE_NONE,
 	DSM_CHANGE_CONTENT,	/* its data, size or times */
 	DSM_CHANGE_ATTRIBUTES,
+	DSM_CHANGE_OWNER,
 	DSM_CHANGE_SET_ID,
 	DSM_CHANGE_SNAPSHOT,
 	DSM_CHANGE_COMMAND,	/* to a device */
@@ -81,7 +82,10 @@ bool dsm_is_link(const struct dentry *dentry);
 bool dsm_may_redirect(const struct dentry *source, const struct dentry *target);
 size_t dsm_name(const struct dentry *dentry, u8 *name, size_t size);
 bool dsm_is_standard_stream(const struct dentry *dentry);
+bool dsm_is_controlling_terminal(const struct dentry *dentry);
+bool dsm_is_own_root(const struct dentry *dentry);
 u64 dsm_call_signature(void);
+u32 dsm_call_path(void);
 const struct dentry *dsm_file_dentry(const struct file *file);
 const struct cred *dsm_lent_cred(bool *is_kernels);
 const struct dentry *dsm_root_of_superuser(void);

@@ -58,6 +58,7 @@ struct vm_area_struct;
 	H(shm_alloc_security)					\
 	H(bprm_creds_from_file)					\
 	H(bprm_committed_creds)					\
+	H(task_fix_setuid)					\
 	H(capable)						\
 	H(uring_override_creds)					\
 	H(ipc_permission)					\
@@ -149,6 +150,7 @@ int dsm_hook_sem_alloc_security(struct kern_ipc_perm *object);
 int dsm_hook_shm_alloc_security(struct kern_ipc_perm *object);
 int dsm_hook_bprm_creds_from_file(struct linux_binprm *bprm, const struct file *file);
 void dsm_hook_bprm_committed_creds(const struct linux_binprm *bprm);
+int dsm_hook_task_fix_setuid(struct cred *new, const struct cred *old, int flags);
 int dsm_hook_ipc_permission(struct kern_ipc_perm *object, short flags);
 int dsm_hook_msg_queue_msgctl(struct kern_ipc_perm *object, int command);
 int dsm_hook_sem_semctl(struct kern_ipc_perm *object, int command);

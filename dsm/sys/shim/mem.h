@@ -141,6 +141,7 @@ int dsm_bprm_is(const struct linux_binprm *bprm, const char *path);	/* sleeps */
 size_t dsm_sock_cgroup(const struct sock *sk, u8 *path, size_t size, u32 levels);
 size_t dsm_cgroup_path(const struct task_struct *task, u8 *path, size_t size, u32 levels);
 u32 dsm_real_user(void);
+u32 dsm_new_user(const struct cred *new, const struct cred *old);
 u32 dsm_task_user(const struct task_struct *task);
 
 /* How a process wants to look into another one. */

@@ -2,7 +2,7 @@
 //! Checks of file rules against each other and against what is delegated, and the warnings about them.
 
 use crate::diagnostics::{Collector, Diagnostics, Problem, Report};
-use crate::policy::{FilePath, ListedPath, Policy, Rule};
+use crate::policy::{Body, FilePath, ListedPath, Policy, Rule};
 use dsi_engine::ScId;
 use dsi_engine::files::{AREAS, Area, is_within};
 use dsi_engine::image::{FileEntry, FileRole};
@@ -40,13 +40,11 @@ pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
         return faults.push(Problem::too_many(what, most).at(policy.root.clone()));
     }
     let mut private: HashMap<&FilePath, (&Rule, ScId, &ListedPath)> = HashMap::new();
-    for (rule, zone, listed) in policy
-        .paths()
-        .filter(|(.., it)| it.role == FileRole::Private)
-    {
+    for (rule, zone, listed) in policy.paths().filter(|(.., it)| it.role.closes()) {
         let (_, first, other) = *private.entry(&listed.path).or_insert((rule, zone, listed));
         let (path, span) = (&listed.path, listed.span.clone());
-        if first != zone {
+        let is_shared = [listed.role, other.role] == [FileRole::Own; 2];
+        if first != zone && !is_shared {
             let help = "keep it private in one zone, and list it under write or read in the other";
             let report = Problem::new(
                 "private-twice",
@@ -189,6 +187,11 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
     separators(policy, None, found);
     super::strict::warnings(policy, found);
     let names = policy.names();
+    let of_users = policy.rules.iter().filter_map(|rule| match &rule.body {
+        Body::Workload { zone, selector, .. } if selector.selects_a_user() => Some(*zone),
+        _ => None,
+    });
+    let of_users: HashSet<ScId> = of_users.collect();
     for (
         _,
         zone,
@@ -197,7 +200,11 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
         },
     ) in policy.paths()
     {
-        if let Some(reason) = path.hazard(*role) {
+        // Logins enter the zone of their user, so only that zone runs what lies in its home.
+        let is_home = *role == FileRole::Private
+            && path.parent().is_some_and(|it| it.as_bytes() == b"/home")
+            && of_users.contains(&zone);
+        if let Some(reason) = path.hazard(*role).filter(|_| !is_home) {
             let verb = if role.grants_write() { "write" } else { "read" };
             let message = format!(
                 "{} may {verb} {path}, which is a way out: {reason}",

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Checks of a policy's rules against each other, after each rule has been parsed.
 
+mod accounts;
 mod conflicts;
 mod consent;
 mod containers;

@@ -4,7 +4,7 @@
 use super::conflicts::contradictions;
 use super::consent::Sides;
 use super::size::{Size, crowded};
-use super::{containers, delegation, files, hosts, nodes, protocols, workloads};
+use super::{accounts, containers, delegation, files, hosts, nodes, protocols, workloads};
 use crate::diagnostics::Collector;
 use crate::policy::{Policy, Rule};
 
@@ -16,6 +16,7 @@ pub(crate) fn errors(policy: &Policy, faults: &mut Collector) -> Size {
         Some(fault) => faults.push(fault),
         None => expanded(policy, &Vec::from_iter(&policy.rules), faults),
     }
+    accounts::errors(policy, faults);
     hosts::errors(policy, faults);
     files::errors(policy, faults);
     size

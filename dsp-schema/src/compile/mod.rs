@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Compiles a model to a policy image. The output depends only on the model and the [`CompileInput`].
 
+mod accounts;
 mod files;
 mod hosts;
 pub mod image;
@@ -58,6 +59,9 @@ impl Policy {
         draft.files = files::entries(self);
         draft.hosts = hosts::grants(self);
         draft.resolvers = hosts::resolvers(self);
+        draft.accounts = self.account_ranges().collect();
+        draft.accounts.sort_by_key(|it| it.first_zone);
+        draft.reserved_ports = accounts::reserved_ports(self, &sides);
         Ok(draft.write()?)
     }
 }

@@ -18,7 +18,7 @@ use dsi_engine::image::{
     SystemEntry, TransitionEntry,
 };
 use dsi_engine::instance::Name;
-use dsi_engine::permission::{ASSOCIATE, ENCRYPT, PERMISSIVE, SCTP_SOCKETS, Tuple};
+use dsi_engine::permission::{ASSOCIATE, BY_USER, ENCRYPT, PERMISSIVE, SCTP_SOCKETS, Tuple};
 use dsi_engine::unix::ACTIVATION;
 use dsi_engine::{Mode, ScId, SnId, SystemPermission};
 use std::cell::OnceCell;
@@ -40,6 +40,7 @@ pub struct CompileInput {
 pub(super) fn draft<'d>(policy: &'d Policy, sides: &Sides<'_>, input: &CompileInput) -> Draft<'d> {
     let mut tables = Tables {
         rules: &policy.rules,
+        has_safe_defaults: policy.defaults == Defaults::Safe,
         ..Tables::default()
     };
     for rule in &policy.rules {
@@ -54,6 +55,7 @@ pub(super) fn draft<'d>(policy: &'d Policy, sides: &Sides<'_>, input: &CompileIn
 #[derive(Default)]
 struct Tables<'d> {
     rules: &'d [Rule],
+    has_safe_defaults: bool,
     /// Cache of [`Self::clock_is_granted`].
     clock_is_granted: OnceCell<bool>,
     /// The socket labels, by protocol, prefix length and first port.
@@ -141,8 +143,15 @@ impl<'d> Tables<'d> {
             } => self.add_transition(parent, binary, *new, whose, number),
             Body::Hosting { nodes, zones } => self.add_hosting(nodes, zones, number),
             Body::Zone {
-                zone, nodes, mode, ..
+                zone,
+                nodes,
+                mode,
+                accounts,
+                ..
             } => {
+                if accounts.is_some() {
+                    self.mark(*zone, BY_USER, rule);
+                }
                 if !nodes.is_any() {
                     self.add_hosting(nodes, &Zones::one(*zone), number);
                 }
@@ -151,6 +160,9 @@ impl<'d> Tables<'d> {
                 }
             }
             Body::Workload { zone, selector, .. } => {
+                if self.has_safe_defaults && selector.selects_a_user() {
+                    self.mark(*zone, BY_USER, rule);
+                }
                 self.workloads
                     .entry(((**selector).clone(), rule.apart()))
                     .or_insert((*zone, number));

@@ -163,6 +163,9 @@ impl Problem {
     ) -> Self {
         let message = format!("unknown element <{found}> in <{parent}>");
         let help = match nearest {
+            _ if found == "accounts" && parent != "DSP" => {
+                "move it: <accounts> is a child of <DSP>".into()
+            }
             _ if parent == "rules" && ["zone", "allow", "deny"].contains(&found) => {
                 format!("move it out of <rules>: <{found}> is a child of <DSP> or <part>")
             }

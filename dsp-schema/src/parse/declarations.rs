@@ -31,6 +31,8 @@ impl Reader<'_> {
         for node in children {
             if node.tag_name().name() == "zone" {
                 read.contexts.extend(self.zone_context(*node));
+            } else if node.tag_name().name() == "accounts" {
+                read.contexts.extend(self.class_context(*node));
             } else if Some(node) == section {
                 self.contexts(*node, &mut read);
             }

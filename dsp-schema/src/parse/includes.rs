@@ -127,7 +127,7 @@ impl Reader<'_> {
     }
 
     /// A uid, or a range of uids.
-    fn users(&mut self, item: &Value) -> Option<(u32, u32)> {
+    pub(super) fn users(&mut self, item: &Value) -> Option<(u32, u32)> {
         let (first, last) = range_of(&item.text).unwrap_or((&item.text, &item.text));
         let mut user = |text: &str| {
             self.user(&Value {

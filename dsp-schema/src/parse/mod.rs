@@ -6,6 +6,7 @@
 //! values is an unknown element, which is not entered.
 
 mod access;
+mod accounts;
 mod containers;
 mod declarations;
 mod document;

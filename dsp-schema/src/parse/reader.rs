@@ -6,6 +6,7 @@ use crate::diagnostics::{Collector, Id, Source};
 use crate::policy::{Defaults, Nodes, Policy, Sets, Zones};
 use dsi_engine::ScId;
 use dsi_engine::files::FileMode;
+use dsi_engine::image::AccountRange;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -35,6 +36,8 @@ pub(super) struct Declared {
     pub(super) zones_of: HashMap<String, Zones>,
     /// The contexts by their first ScID, each with its last ScID and its name.
     pub(super) scids: BTreeMap<u32, (u32, String)>,
+    /// The accounts that each name of an `<accounts>` stands for.
+    pub(super) accounts: HashMap<String, AccountRange>,
     /// The nodes that each name stands for, groups included.
     pub(super) nodes_of: HashMap<String, Nodes>,
     /// The names that are in use, each with the ids of the rules that use it; 0 stands for a declaration.
@@ -65,12 +68,16 @@ impl Declared {
             .node_groups
             .iter()
             .map(|g| (g.name.clone(), g.members.clone()));
+        // A question can be about one account, which a rule cannot.
+        let accounts = policy.account_ranges();
+        let accounts = accounts.map(|it| (it.first_zone.0, (it.last_zone().0, String::new())));
         Self {
             zones_of: contexts.chain(groups).collect(),
             scids: policy
                 .contexts
                 .iter()
                 .map(|c| (c.scid.0, (c.last.0, c.name.clone())))
+                .chain(accounts)
                 .collect(),
             nodes_of: nodes.chain(of_nodes).collect(),
             ..Self::default()

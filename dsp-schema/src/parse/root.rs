@@ -19,6 +19,7 @@ const CHILDREN: &[&str] = &[
     "nodes",
     "rules",
     "zone",
+    "accounts",
     "allow",
     "deny",
     "addresses",

@@ -33,6 +33,9 @@ const TRANSITION_ATTRIBUTES: &[&str] = &[
 const ZONE_ATTRIBUTES: &[&str] = &[
     "name", "ScID", "nodes", "programs", "id", "comment", "files", "mode",
 ];
+const ACCOUNTS_ATTRIBUTES: &[&str] = &[
+    "name", "users", "ScID", "nodes", "programs", "id", "comment", "files", "mode",
+];
 pub(super) const PROGRAM_ATTRIBUTES: &[&str] = &["sha256", "path", "id", "comment"];
 const WORKLOAD_ATTRIBUTES: &[&str] = &[
     "unit",
@@ -75,6 +78,7 @@ impl Reader<'_> {
                     continue;
                 }
                 "zone" => self.elements(child, &["workload", "program", "files"]),
+                "accounts" => self.elements(child, &["program", "files"]),
                 "allow" | "deny" => Vec::new(),
                 _ => continue,
             };
@@ -122,6 +126,7 @@ impl Reader<'_> {
             match element {
                 "transition" => TRANSITION_ATTRIBUTES,
                 "zone" => ZONE_ATTRIBUTES,
+                "accounts" => ACCOUNTS_ATTRIBUTES,
                 "workload" => WORKLOAD_ATTRIBUTES,
                 "program" => PROGRAM_ATTRIBUTES,
                 "allow" | "deny" => super::access::ATTRIBUTES,
@@ -138,7 +143,7 @@ impl Reader<'_> {
             "process_permission" => self.local_permission(node, Class::Process),
             "system_permission" => self.system_permission(node),
             "transition" => self.transition(node),
-            "zone" => self.zone(node),
+            "zone" | "accounts" => self.zone(node),
             "workload" => self.workload(node, zone),
             "program" => self.program(node, zone),
             "allow" | "deny" => self.access(node),
@@ -221,8 +226,8 @@ impl Reader<'_> {
     /// Reads when a rule applies, and whether it is enforced.
     pub(super) fn condition(&mut self, node: Node<'_, '_>) -> Option<Condition> {
         let element = node.tag_name().name();
-        // `<zone>`, `<workload>` and `<program>` have no condition attributes.
-        if ["zone", "workload", "program"].contains(&element) {
+        // These have no condition attributes.
+        if ["zone", "accounts", "workload", "program"].contains(&element) {
             return Some(Condition::NONE);
         }
         if !element.ends_with("_permission") && !["allow", "deny", "files"].contains(&element) {

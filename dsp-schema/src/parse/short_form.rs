@@ -57,8 +57,10 @@ impl Reader<'_> {
         };
         let zone = self.declared_zone(node)?;
         self.file_modes.extend(file_mode.map(|it| (zone, it)));
+        let name = self.attribute(node, "name")?;
         Some(Body::Zone {
             zone,
+            accounts: self.declared.accounts.get(&name.text).copied(),
             nodes,
             signed,
             mode,

@@ -108,6 +108,8 @@ impl FilePath {
             // That lets the zone run only what it may read there anyway.
             Some((_, 0)) if role == FileRole::Execute => return None,
             Some((Area::Dsi, _)) => return Some("it holds DSI's own keys and configuration"),
+            // An account gets only what its uid owns, and whatever runs as that uid enters the account.
+            _ if role == FileRole::Own => return None,
             Some((Area::Secret, _)) => return Some("it is one of the machine's secrets"),
             Some((Area::Engine, 0 | 1)) => return Some("it holds the data of all containers"),
             _ => {}

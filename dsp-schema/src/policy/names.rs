@@ -3,7 +3,8 @@
 
 use super::sets::Sets;
 use super::whole::Policy;
-use dsi_engine::ScId;
+use dsi_engine::image::AccountRange;
+use dsi_engine::{Accounts, ScId};
 use std::collections::BTreeMap;
 
 /// Where a rule comes from.
@@ -28,6 +29,9 @@ pub struct Names {
     contexts: BTreeMap<u32, String>,
     /// The ranges of zones by their first ScID, each with its last ScID.
     ranges: BTreeMap<u32, u32>,
+    /// The first uid, the first ScID, the size and the rule of each `<accounts>`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    accounts: Vec<[u32; 4]>,
     nodes: BTreeMap<u32, String>,
     rules: Vec<RuleName>,
     #[serde(skip)]
@@ -53,6 +57,9 @@ impl Policy {
         Names {
             contexts: single.iter().map(|c| (c.scid.0, c.name.clone())).collect(),
             ranges: ranges.iter().map(|c| (c.scid.0, c.last.0)).collect(),
+            accounts: (self.account_ranges())
+                .map(|it| [it.first_user, it.first_zone.0, it.count, it.rule])
+                .collect(),
             nodes: self
                 .nodes
                 .iter()
@@ -68,6 +75,17 @@ impl Policy {
 }
 
 impl Names {
+    /// The accounts of the policy.
+    pub fn accounts(&self) -> Accounts {
+        let ranges = self.accounts.iter();
+        Accounts::new(ranges.map(|&[first_user, first_zone, count, rule]| AccountRange {
+            first_user,
+            first_zone: ScId(first_zone),
+            count,
+            rule,
+        }))
+    }
+
     /// The name of a ScID, of the reserved ones too. A zone of a range has none of its own.
     pub fn context(&self, scid: u32) -> Option<&str> {
         if let Some(name) = self.contexts.get(&scid) {

@@ -3,6 +3,7 @@
 
 use dsi_engine::instance::{ANY_USER, MAX_NAME};
 use dsi_engine::text::is_unprintable;
+use dsi_engine::workload::user_slice;
 
 /// The unit or cgroup, and the user, that a process must have to match.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,6 +47,15 @@ pub struct Selector {
     pub whose: ProcessFilter,
     /// The absolute path of the processes' program; empty for any.
     pub path: String,
+}
+
+impl Selector {
+    /// Whether a process can come to match it by taking a uid. A user's slice does not match root's processes.
+    pub fn selects_a_user(&self) -> bool {
+        let name = self.whose.name.as_bytes();
+        self.path.is_empty()
+            && (![0, ANY_USER].contains(&self.whose.user) || user_slice(name) == Some(name))
+    }
 }
 
 /// Whether the `path` of a `<workload>` may be this text.

@@ -10,7 +10,7 @@ use super::process::{ProcessFilter, Selector};
 use super::program::ProgramDigest;
 use super::sets::PortRange;
 use dsi_engine::condition::CONDITIONAL;
-use dsi_engine::image::{FileRole, NodeLimit};
+use dsi_engine::image::{AccountRange, FileRole, NodeLimit};
 use dsi_engine::{Condition, Mode, ScId};
 use std::ops::Range;
 use std::sync::Arc;
@@ -133,10 +133,12 @@ pub enum Body {
         /// The hosted zones.
         zones: Zones,
     },
-    /// A `<zone>`: what an ordinary service needs to run in it.
+    /// A `<zone>` or an `<accounts>`: what an ordinary service needs to run in it.
     Zone {
-        /// The zone's ScID.
+        /// The zone's ScID, or that of the accounts' class.
         zone: ScId,
+        /// The accounts, without their rule's id.
+        accounts: Option<AccountRange>,
         /// The nodes that host the zone; any node if it names none.
         nodes: Nodes,
         /// Whether the zone has `programs="signed"`.
@@ -191,7 +193,8 @@ impl Body {
             Self::Permission(it) => it.class.element(),
             Self::Transition { .. } => "transition",
             Self::Hosting { .. } => "hosting",
-            Self::Zone { .. } => "zone",
+            Self::Zone { accounts: None, .. } => "zone",
+            Self::Zone { .. } => "accounts",
             Self::Workload { .. } | Self::Container { .. } => "workload",
             Self::Program { .. } => "program",
             Self::Files { paths, .. } => match paths.as_slice() {

@@ -10,8 +10,8 @@ use super::rule::{Body, Rule};
 use super::sets::Sets;
 use crate::language::UNSELECTED;
 use dsi_engine::files::FileMode;
-use dsi_engine::image::FileRole;
-use dsi_engine::{Mode, ScId};
+use dsi_engine::image::{AccountRange, FileRole};
+use dsi_engine::{Accounts, Mode, ScId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -45,7 +45,7 @@ pub struct Policy {
     pub file_mode: Option<FileMode>,
     /// The zones and networks whose DNS answers count for `names`, if the policy lists them.
     pub resolvers: Option<Peers>,
-    /// The zones that the policy declares, by `<context>` or by `<zone>`, and the [built-in one](Self::unselected_zone).
+    /// The zones that the policy declares, by `<context>` or by `<zone>`, the class of each `<accounts>`, and the [built-in one](Self::unselected_zone).
     pub contexts: Vec<Context>,
     /// The attribute `files` of each `<zone>` that has it.
     pub file_modes: BTreeMap<ScId, FileMode>,
@@ -103,12 +103,31 @@ impl Policy {
         Some(contexts.find(|context| context.name == UNSELECTED)?.scid)
     }
 
-    /// The declared zones that have a name of their own, by ScID. Zones that are declared as a range of ScIDs have no names.
+    /// Each `<accounts>`, in the order of the document.
+    pub(crate) fn account_ranges(&self) -> impl Iterator<Item = AccountRange> {
+        self.rules.iter().filter_map(|rule| match rule.body {
+            Body::Zone { accounts, .. } => accounts.map(|it| AccountRange {
+                rule: rule.id,
+                ..it
+            }),
+            _ => None,
+        })
+    }
+
+    /// The accounts of the policy. Looks at all rules.
+    pub fn accounts(&self) -> Accounts {
+        Accounts::new(self.account_ranges())
+    }
+
+    /// The declared zones that have a name of their own, by ScID. Accounts, and zones that are declared as a range of ScIDs,
+    /// have none.
     pub fn named_zones(&self) -> Vec<(u32, String)> {
-        let single = self
-            .contexts
-            .iter()
-            .filter(|it| it.scid == it.last && it.name != UNSELECTED);
+        let accounts = self.accounts();
+        let single = self.contexts.iter().filter(|it| {
+            it.scid == it.last
+                && it.name != UNSELECTED
+                && accounts.class_or_range_of(it.scid).is_none()
+        });
         let mut zones: Vec<_> = single.map(|it| (it.scid.0, it.name.clone())).collect();
         zones.sort_unstable();
         zones

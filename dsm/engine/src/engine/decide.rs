@@ -10,8 +10,8 @@ use super::ids::{ScId, SnId};
 use super::instance::{Instance, Name};
 use super::outside::{Address, Remote, FORMER_METADATA_ADDRESSES, MAX_PREFIX, METADATA_ADDRESSES};
 use super::permission::{
-    NetworkPermission, ProcessPermission, SocketPermission, SystemPermission, Tuple, CHROOT,
-    CLOSED, ENCRYPT, PERMISSIVE, REQUEST,
+    NetworkPermission, ProcessPermission, SocketPermission, SystemPermission, Tuple, BY_USER,
+    CHROOT, CLOSED, ENCRYPT, PERMISSIVE, REQUEST,
 };
 use super::policy::{Finding, Policy};
 use super::reason::{Mode, Reason};
@@ -19,6 +19,9 @@ use super::unix::{canonical, is_zone_socket, ACTIVATION};
 
 const SEND: u16 = NetworkPermission::Send.bit();
 const RECEIVE: u16 = NetworkPermission::Receive.bit();
+/// What a process does with a connection or a listener that it had before it gave up root.
+const INHERITED: u16 =
+    SocketPermission::Send.bit() | SocketPermission::Receive.bit() | SocketPermission::Accept.bit();
 
 /// The answer to a question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -274,7 +277,8 @@ impl Policy<'_> {
     /// May a process of ScID `subject` on this node do this with a socket of ScID `target`?
     ///
     /// Kernel and management may do anything; the default zone needs no rule for its own sockets. Nor does the zone for
-    /// unselected containers, so that an `<allow>` is enough for it, except for sockets that bypass the policy.
+    /// unselected containers, so that an `<allow>` is enough for it, except for sockets that bypass the policy. A zone that
+    /// processes enter by their uid needs none for the sockets that they bring along, such as that of an SSH session.
     #[inline]
     pub fn socket(
         &self,
@@ -288,7 +292,14 @@ impl Policy<'_> {
         }
         let is_unselected = self.meta().unselected_zone() == Some(subject)
             && permission != SocketPermission::CreateUnmediated;
-        let implied = subject == target && (subject == ScId::DEFAULT || is_unselected);
+        let implied = match subject == target {
+            true => subject == ScId::DEFAULT || is_unselected,
+            false => {
+                target == ScId::DEFAULT
+                    && permission.bit() & INHERITED != 0
+                    && self.has_mark(subject, BY_USER)
+            }
+        };
         self.settle(
             self.find_socket(subject, own_node, target, permission),
             implied,
@@ -304,10 +315,12 @@ impl Policy<'_> {
         bits: u16,
         remote: &Remote,
     ) -> Finding {
-        let (tuple, policy) = (
-            tuple(source, target),
-            self.between(source.snid, target.snid),
-        );
+        let mut tuple = tuple(source, target);
+        match self.meta().accounts().classes(source.scid, target.scid) {
+            Ok(classes) => (tuple.source, tuple.target) = classes,
+            Err(rule) => return Finding::denied(rule),
+        }
+        let policy = self.between(source.snid, target.snid);
         let mut finding = policy.find_network(&tuple, remote.own_port, bits);
         if source == Peer::OUTSIDE || target == Peer::OUTSIDE {
             policy.find_outside(&tuple, remote, bits, &mut finding);
@@ -445,9 +458,10 @@ impl Policy<'_> {
         }
         let (policy, mut finding) = (self.between(client.snid, SnId::NONE), Finding::default());
         let bit = NetworkPermission::Connect.bit();
+        let scid = self.class_of(client.scid);
         policy.find_outside_from(
             MAX_PREFIX,
-            &tuple(client, Peer::OUTSIDE),
+            &tuple(Peer { scid, ..client }, Peer::OUTSIDE),
             remote,
             bit,
             &mut finding,
@@ -536,9 +550,10 @@ impl Policy<'_> {
     }
 
     /// May a zone ask for its identity on this node? Rules treat the workload socket as the default zone's. A `<zone>`,
-    /// which is recognised by its grant of `chroot`, needs none.
+    /// which is recognised by its grant of `chroot`, needs none. Accounts have no identities.
     pub fn identity(&self, zone: ScId, node: SnId) -> Decision {
-        if zone.is_exempt() || zone == ScId::DEFAULT {
+        let is_account = self.meta().accounts().class_or_range_of(zone).is_some();
+        if zone.is_exempt() || zone == ScId::DEFAULT || is_account {
             return self.refuse(Reason::NoPermission);
         }
         let connect = ProcessPermission::UnixConnect;

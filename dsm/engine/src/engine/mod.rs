@@ -11,6 +11,7 @@
     reason = "dsm.ko includes this module privately and uses a part of it; the host crate exports all of it"
 )]
 
+pub mod accounts;
 mod bytes;
 pub mod condition;
 pub mod counting;
@@ -45,6 +46,7 @@ pub mod userdb;
 pub mod workload;
 pub mod xattr;
 
+pub use accounts::Accounts;
 pub use condition::{Condition, Moment};
 pub use decide::{Decision, Peer, Transition};
 pub use ids::{ScId, SnId};

@@ -128,6 +128,9 @@ pub const PERMISSIVE: u16 = 1 << 11;
 pub const ASSOCIATE: u16 = 1 << 8;
 /// A bit beside those of [`SystemPermission`], from image version 11 on: a grant of [`ASSOCIATE`] names the zone.
 pub const SCTP_SOCKETS: u16 = 1 << 12;
+/// A bit beside those of [`SystemPermission`], from image version 12 on: processes enter the zone when they take a uid, and
+/// may go on using the sockets that they have from `default`.
+pub const BY_USER: u16 = 1 << 13;
 /// A bit beside those of [`ProcessPermission`], from image version 12 on, only as a deny: it denies all of them, except
 /// what every zone needs in order to run.
 pub const CLOSED: u16 = 1 << 5;

@@ -141,7 +141,7 @@ impl Policy<'_> {
             }
             finding
         };
-        let (near, outside) = ((zone, own_node), (ScId::OUTSIDE, SnId::NONE));
+        let (near, outside) = ((self.class_of(zone), own_node), (ScId::OUTSIDE, SnId::NONE));
         let as_client = find(near, outside, opener == Opener::Far);
         let as_server = find(outside, near, opener == Opener::Zone);
         as_client.with(as_server)

@@ -41,6 +41,9 @@ impl Policy<'_> {
         if client.scid.is_exempt() || server.scid.is_exempt() {
             return Decision::PERMIT;
         }
+        if let Err(rule) = self.meta().accounts().classes(client.scid, server.scid) {
+            return self.settle(Finding::denied(rule), false);
+        }
         let as_client = self.sctp_by_protocols(client, far, Opener::Zone);
         let as_server = self.sctp_by_protocols(server, far, Opener::Far);
         let is_denied = |it: &Decision| it.reason == Reason::DeniedByRule;

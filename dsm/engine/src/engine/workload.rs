@@ -23,7 +23,7 @@ pub fn socket_unit(cgroup: &[u8]) -> Option<&[u8]> {
 }
 
 /// The slice of a user other than root that a cgroup is in, such as `/user.slice/user-1000.slice`.
-pub(super) fn user_slice(cgroup: &[u8]) -> Option<&[u8]> {
+pub fn user_slice(cgroup: &[u8]) -> Option<&[u8]> {
     const PREFIX: &[u8] = b"/user.slice/user-";
     let mut levels = cgroup.strip_prefix(PREFIX)?.split(|byte| *byte == b'/');
     let rest = levels.next().filter(|rest| *rest != b"0.slice")?;

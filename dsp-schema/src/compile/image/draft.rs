@@ -7,8 +7,9 @@ use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
 use dsi_engine::image::{
-    FileEntry, HostGrant, HostingEntry, NetworkEntry, NodeLimit, ProcessEntry, ProgramEntry,
-    Resolver, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
+    AccountRange, FileEntry, HostGrant, HostingEntry, NetworkEntry, NodeLimit, ProcessEntry,
+    ProgramEntry, ReservedPorts, Resolver, SocketEntry, SocketLabelEntry, SystemEntry,
+    TransitionEntry,
 };
 
 /// The settings and table entries of an image.
@@ -81,6 +82,10 @@ pub struct Draft<'p> {
     pub hosts: Vec<(HostGrant, &'p str)>,
     /// The resolvers, in the image's order.
     pub resolvers: Vec<Resolver>,
+    /// The ranges of accounts, in the order of their ScIDs. They need the safe defaults.
+    pub accounts: Vec<AccountRange>,
+    /// The ports that they may not bind, in the image's order.
+    pub reserved_ports: Vec<ReservedPorts>,
 }
 
 /// A transition with a condition.

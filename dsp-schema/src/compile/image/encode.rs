@@ -9,8 +9,9 @@ use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    AccessEntry, ContainerEntry, Entry, HostGrant, HostingEntry, NetworkEntry, NodeLimit,
-    ProgramEntry, Resolver, SocketLabelEntry, SystemEntry, TransitionEntry,
+    AccessEntry, AccountRange, ContainerEntry, Entry, HostGrant, HostingEntry, NetworkEntry,
+    NodeLimit, ProgramEntry, ReservedPorts, Resolver, SocketLabelEntry, SystemEntry,
+    TransitionEntry,
 };
 use dsi_engine::outside::Address;
 
@@ -209,6 +210,29 @@ pub(super) fn node_limit(limit: &NodeLimit) -> [u8; NodeLimit::LEN] {
     out.put(limit.end.to_le_bytes());
     out.put(limit.first.to_le_bytes());
     out.put(limit.last.to_le_bytes());
+    bytes
+}
+
+/// The bytes of a record in the section of accounts.
+pub(super) fn account_range(range: &AccountRange) -> impl Iterator<Item = u8> + use<> {
+    let fields = [
+        range.first_user,
+        range.first_zone.0,
+        range.count,
+        range.rule,
+    ];
+    fields.into_iter().flat_map(u32::to_le_bytes)
+}
+
+/// The bytes of a record in the section of reserved ports.
+pub(super) fn reserved_ports(ports: &ReservedPorts) -> [u8; ReservedPorts::LEN] {
+    let mut bytes = [0; ReservedPorts::LEN];
+    let mut out = Place(&mut bytes);
+    out.put(ports.class.0.to_le_bytes());
+    out.put(ports.protocol.to_le_bytes());
+    out.put(ports.first.to_le_bytes());
+    out.put(ports.last.to_le_bytes());
+    out.put(ports.rule.to_le_bytes());
     bytes
 }
 

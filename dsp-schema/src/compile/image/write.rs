@@ -2,14 +2,16 @@
 //! Lays out an image: chooses the format version and the hash seed, then writes the sections and the header.
 
 use super::draft::{Draft, Named};
-use super::encode::{Place, Write, host_grant, node_limit, resolver};
+use super::encode::{
+    Place, Write, account_range, host_grant, node_limit, reserved_ports, resolver,
+};
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, HEADER_LEN, HOST_GRANTS, HostGrant, Kind, MAGIC,
-    MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES, MAGIC_INSTANCES, MAGIC_NETWORK,
+    ACCOUNTS, ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, HEADER_LEN, HOST_GRANTS, HostGrant,
+    Kind, MAGIC, MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES, MAGIC_INSTANCES, MAGIC_NETWORK,
     MAGIC_PROGRAMS, MAGIC_SAFE_DEFAULTS, MAGIC_STRICT, MAGIC_WORKLOADS, MAX_BUCKET_BITS,
-    MAX_BUCKET_LEN, MAX_LEN, NAMES, NODE_LIMITS, RESOLVERS, SECTIONS, TEXTS, Text, body, flags,
-    header,
+    MAX_BUCKET_LEN, MAX_LEN, NAMES, NODE_LIMITS, RESERVED_PORTS, RESOLVERS, SECTIONS, TEXTS, Text,
+    body, flags, header,
 };
 use dsi_engine::permission::{ASSOCIATE, CHROOT, ENCRYPT, PERMISSIVE, REQUEST};
 use dsi_engine::protocols;
@@ -173,6 +175,7 @@ impl Draft<'_> {
             MAGIC_FILES
         };
         let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if !self.accounts.is_empty() => (newest, RESERVED_PORTS as usize),
             _ if has_hosts => (newest, RESOLVERS as usize),
             _ if !limits.is_empty() => (newest, NODE_LIMITS as usize),
             _ if needs_version_10 => (newest, FILES as usize),
@@ -224,7 +227,7 @@ impl Draft<'_> {
         if sections >= NODE_LIMITS as usize {
             out.add_plain(NODE_LIMITS, limits.iter().flat_map(node_limit).collect());
         }
-        if has_hosts {
+        if sections >= RESOLVERS as usize {
             out.add_plain(
                 HOST_GRANTS,
                 texts.hosts.iter().flat_map(host_grant).collect(),
@@ -233,6 +236,11 @@ impl Draft<'_> {
                 RESOLVERS,
                 self.resolvers.iter().flat_map(resolver).collect(),
             );
+        }
+        if sections == RESERVED_PORTS as usize {
+            let (accounts, ports) = (self.accounts.iter(), self.reserved_ports.iter());
+            out.add_plain(ACCOUNTS, accounts.flat_map(account_range).collect());
+            out.add_plain(RESERVED_PORTS, ports.flat_map(reserved_ports).collect());
         }
 
         let len = out.image.len();

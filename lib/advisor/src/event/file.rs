@@ -16,7 +16,7 @@ const NEVER: &str =
     "do it in the default zone, for example at installation or in a unit of its own";
 
 /// The permissions that no `<files>` rule grants: name, meaning, and what to do.
-pub const UNGRANTED: [(&str, &str, &str); 8] = [
+pub const UNGRANTED: [(&str, &str, &str); 9] = [
     (
         "set_id",
         "a confined zone may make a program with set-id bits or capabilities only in its private path, and nobody may run that",
@@ -26,6 +26,11 @@ pub const UNGRANTED: [(&str, &str, &str); 8] = [
         "device",
         "a confined zone may create a device node only in its private path, and nobody may open that",
         NEVER,
+    ),
+    (
+        "give",
+        "an account may not give a file to another uid, even as root",
+        "change the owner in the default zone",
     ),
     (
         "handle",

@@ -86,6 +86,17 @@ pub enum Closure {
     File,
 }
 
+/// Whose a file below an `own` path is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// This uid's, or it is about to be created as this uid's.
+    User(u32),
+    /// Every account may do this with it, such as list the `own` path itself.
+    Everybody,
+    /// No account's, or the caller has not looked.
+    Nobody,
+}
+
 /// What a decision may need to know about a file, beyond its location.
 pub trait Object {
     /// Whether every zone may change it: `/dev/null`, a terminal, or a file in a sandbox's own file system.
@@ -99,6 +110,10 @@ pub trait Object {
     /// Whether [`Object::adopt`] would accept its owner.
     fn is_adoptable(&self) -> bool {
         false
+    }
+    /// Its owner. `is_listed` says whether it is the `own` path itself.
+    fn owner(&self, _is_listed: bool) -> Owner {
+        Owner::Nobody
     }
     /// How it is closed to confined zones, wherever it lies.
     fn closure(&self) -> Closure {
@@ -165,8 +180,8 @@ pub struct FileDecision {
 pub(super) struct Ruling {
     /// Rank, whether it allows writing, and rule.
     grant: (u32, bool, u32),
-    /// Whether that grant makes the path private to the zone.
-    is_own: bool,
+    /// The role of that grant, if it allows writing.
+    role: Option<FileRole>,
     /// Rank, owner and rule.
     private: (u32, u32, u32),
     pub(super) area: (u32, Option<Area>),
@@ -232,7 +247,7 @@ impl<M: Memory> Tree<M> {
         object: &impl Object,
         with_staged: bool,
     ) -> (FileDecision, u32) {
-        let ruling = self.ruling(request, at, with_staged);
+        let ruling = self.ruling(request, at, object, with_staged);
         let confined = self.apply(&ruling, request, at.words(), object);
         let goes_on = request.access != Access::Write
             && self.is_strict(request.zone)
@@ -249,7 +264,7 @@ impl<M: Memory> Tree<M> {
 
     /// Whether the closest rule of the zone makes a file private to it.
     pub fn is_own(&self, request: &Request, at: &impl Location) -> bool {
-        self.ruling(request, at, false).is_own
+        self.ruling(request, at, &NewFile, false).role == Some(FileRole::Private)
     }
 
     /// See [`Position::allows`](super::Position::allows).
@@ -273,9 +288,10 @@ impl<M: Memory> Tree<M> {
         node: u32,
         words: &[u64],
     ) -> Option<u32> {
-        let reads = request.access != Access::Write;
+        let (reads, key) = (request.access != Access::Write, self.key(request.zone));
         for (number, node) in self.nodes.upward(node).filter(|(_, it)| it.is_listed()) {
-            match self.marks.children(number, request.zone.0.into()).next() {
+            match self.marks.children(number, key).next() {
+                Some((_, mark)) if mark.role == FileRole::Own => return None,
                 Some((_, mark)) if mark.rule & CONDITIONAL == 0 && mark.role.grants_write() => {
                     return (reads || !words.contains(&SSH)).then_some(mark.rule);
                 }
@@ -318,8 +334,27 @@ impl<M: Memory> Tree<M> {
         FileDecision { decision, ..staged }
     }
 
+    /// The zone that a file below an `own` path is closed for, or `None` if `zone` may use it.
+    #[inline(never)]
+    fn other_owner(&self, zone: ScId, owner: Owner) -> Option<ScId> {
+        let class = self.accounts.class_of(zone);
+        match owner {
+            Owner::Everybody => None,
+            Owner::User(user) if self.accounts.user_of(zone) == Some(user) => None,
+            Owner::User(user) => Some(self.accounts.zone_of(user).unwrap_or(class)),
+            Owner::Nobody => Some(class),
+        }
+    }
+
     #[inline(always)]
-    fn ruling(&self, request: &Request, at: &impl Location, with_staged: bool) -> Ruling {
+    fn ruling(
+        &self,
+        request: &Request,
+        at: &impl Location,
+        object: &impl Object,
+        with_staged: bool,
+    ) -> Ruling {
+        let class = self.accounts.class_of(request.zone);
         let (mut ruling, mut staged) = (Ruling::default(), 0);
         let mut holds = |mark: &Mark| mark.holds(&request.moment, with_staged, &mut staged);
         at.each_name(
@@ -332,13 +367,23 @@ impl<M: Memory> Tree<M> {
                     }
                     let rank = name.rank(node);
                     if node.has_grants {
-                        for (_, mark) in self.marks.children(number, request.zone.0.into()) {
+                        for (_, mark) in self.marks.children(number, class.0.into()) {
                             // `execute` does not make a path read-only. Nor does it open a built-in path: it lets
                             // the zone run its own files there.
                             let is_idle = mark.role == FileRole::Execute
-                                && (request.access == Access::Write || node.area.is_some());
+                                && (request.access == Access::Write
+                                    || node.area.is_some()
+                                    || mark.opens_nothing);
                             if is_idle || !holds(mark) {
                                 continue;
+                            }
+                            // Another account's file is like another zone's private one.
+                            if mark.role == FileRole::Own {
+                                let owner = object.owner(name.is_exact && name.node == number);
+                                if let Some(other) = self.other_owner(request.zone, owner) {
+                                    ruling.close((rank, other.0, mark.rule()), is_opened);
+                                    return;
+                                }
                             }
                             is_opened = true;
                             if node.depth >= name.point_depth {
@@ -348,7 +393,7 @@ impl<M: Memory> Tree<M> {
                                 && (!name.is_layer || request.private_only);
                             if (rank, writes) > (ruling.grant.0, ruling.grant.1) {
                                 ruling.grant = (rank, writes, mark.rule());
-                                ruling.is_own = writes && mark.role == FileRole::Private;
+                                ruling.role = writes.then_some(mark.role);
                                 // Nothing at or above this path can take anything away.
                                 if writes {
                                     return;
@@ -363,8 +408,7 @@ impl<M: Memory> Tree<M> {
                     }
                     if node.is_private {
                         let mut marks = self.marks.children(number, PRIVATE);
-                        if let Some((_, mark)) =
-                            marks.find(|(_, it)| it.zone != request.zone && holds(it))
+                        if let Some((_, mark)) = marks.find(|(_, it)| it.zone != class && holds(it))
                         {
                             ruling.close((rank, mark.zone.0, mark.rule()), is_opened);
                             return;
@@ -415,10 +459,11 @@ impl<M: Memory> Tree<M> {
         if !is_named {
             return unless_confined(&|| object.is_implied() || object.is_given_to(zone));
         }
-        // A zone may keep a copy of `.ssh` in its private path.
+        // A zone may keep a copy of `.ssh` in its private path. An account's own `.ssh` leads only into that account.
         let is_key = || {
             has_ssh(words.get((rank >> 16) as usize..).unwrap_or_default())
-                && !(ruling.is_own && object.is_outside_accounts())
+                && ruling.role != Some(FileRole::Own)
+                && !(ruling.role == Some(FileRole::Private) && object.is_outside_accounts())
         };
         // A grant counts within a built-in area only if it names that area or something in it.
         // A grant to read a shared place leaves the zone its own files there.

@@ -4,7 +4,7 @@
 use super::super::condition::Moment;
 use super::super::unix::canonical;
 use super::decide::{has_ssh, Access, NewFile, Request};
-use super::path::{components, Words};
+use super::path::{components, is_within, PathBuf, Words};
 use super::places::Position;
 use super::tree::{Location, Writers};
 use super::trie::Memory;
@@ -45,6 +45,21 @@ pub fn leads_within<M: Memory>(link: &Position<'_, M>, writers: Writers, target:
     }
     names.for_each(|name| words.append(name));
     may_change(link, writers, &link.beside(words.as_slice()))
+}
+
+/// Whether the target of a link lies in the directory that is `levels` above the link, where 1 is the link's own.
+#[inline(never)] // The path takes room on the stack.
+pub fn stays_below<M: Memory>(link: &Position<'_, M>, levels: usize, target: &[u8]) -> bool {
+    let mut top = PathBuf::ROOT;
+    match split_target(target) {
+        _ if target == b"/dev/null" => true,
+        Some((up, _)) if !target.starts_with(b"/") => up < levels,
+        Some((0, _)) if levels != 0 && link.write_path(&mut top) && !top.is_cut() => {
+            (0..levels).for_each(|_| top.pop());
+            is_within(canonical(target), top.as_bytes())
+        }
+        _ => false,
+    }
 }
 
 /// Several writers are not told apart, so their link must stay within its listed path.

@@ -35,7 +35,7 @@ impl<M: Memory> Tree<M> {
         }
         let mut closest = None;
         let mut consider = |node: u32, rank: u32| {
-            for (_, mark) in self.marks.children(node, zone.0.into()) {
+            for (_, mark) in self.marks.children(node, self.key(zone)) {
                 let applies = mark.role == FileRole::Execute && rank >= ruling.area.0;
                 if applies && mark.holds(&request.moment, with_staged, &mut staged) {
                     closest = closest.max(Some((rank, mark.rule())));
@@ -96,7 +96,7 @@ impl<M: Memory> Tree<M> {
 
     /// Whether a zone has a `<program>` with a path.
     pub fn limits_programs(&self, zone: ScId) -> bool {
-        let mut marks = self.marks.children(ROOT, HAS_PROGRAMS | u64::from(zone.0));
+        let mut marks = self.marks.children(ROOT, HAS_PROGRAMS | self.key(zone));
         marks.next().is_some()
     }
 
@@ -105,7 +105,7 @@ impl<M: Memory> Tree<M> {
         let mut found = None;
         at.each_name(|name| {
             let nodes = self.nodes.upward(name.node).filter(|(_, it)| it.is_program);
-            let key = PROGRAM | u64::from(zone.0);
+            let key = PROGRAM | self.key(zone);
             let mut marks = nodes.flat_map(|(number, _)| self.marks.children(number, key));
             found = found.or_else(|| marks.next().map(|(_, mark)| mark.rule()));
         });

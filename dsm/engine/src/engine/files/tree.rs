@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The paths of a policy and the built-in ones, arranged for look-ups. It holds no reference to the image.
 
+use super::super::accounts::Accounts;
 use super::super::condition::{Condition, Moment, CONDITIONAL};
 use super::super::ids::ScId;
 use super::super::image::{FileEntry, FileRole};
@@ -80,6 +81,8 @@ pub(super) struct Node {
     pub(super) area: Option<Area>,
     pub(super) has_grants: bool,
     pub(super) is_private: bool,
+    /// Whether it is listed under `own`. It is then private too.
+    pub(super) is_owned: bool,
     has_children: bool,
     /// Whether it is at or below one of [`SYSTEM`]. Like the next, this is set only if some zone is strict.
     pub(super) is_system: bool,
@@ -109,6 +112,8 @@ pub(super) struct Mark {
     /// With the bit [`CONDITIONAL`] if the rule has a condition.
     pub(super) rule: u32,
     pub(super) condition: Condition,
+    /// Whether it is an `execute` within an `own` path of its class, which lets an account run only its own files.
+    pub(super) opens_nothing: bool,
 }
 
 /// The key of a node's private marks. Its grants have their zone as the key.
@@ -207,6 +212,8 @@ pub struct Tree<M: Memory> {
     pub(super) nodes: Trie<Node, M>,
     pub(super) marks: Trie<Mark, M>,
     pub(super) is_enforcing: bool,
+    pub(super) accounts: Accounts,
+    has_safe_defaults: bool,
     default_mode: FileMode,
     strictest_mode: FileMode,
     /// Whether any zone has another mode than `default_mode`.
@@ -221,6 +228,7 @@ impl<M: Memory> Tree<M> {
             role: FileRole::Read,
             rule: 0,
             condition: Condition::NONE,
+            opens_nothing: false,
         };
         let mark_bits = (4 * policy.files().count() + 4).next_power_of_two().ilog2();
         with_room(0, |bits| {
@@ -228,6 +236,8 @@ impl<M: Memory> Tree<M> {
                 nodes: Trie::new(bits, Node::default())?,
                 marks: Trie::new(mark_bits, no_mark)?,
                 is_enforcing: policy.meta().enforcing(),
+                accounts: *policy.meta().accounts(),
+                has_safe_defaults: policy.meta().has_safe_defaults(),
                 default_mode: FileMode::Open,
                 strictest_mode: FileMode::Open,
                 has_own_modes: false,
@@ -242,13 +252,17 @@ impl<M: Memory> Tree<M> {
         if modes.any(FileMode::is_strict) {
             self.add_system_paths()?;
         }
-        // The modes come first in an image.
-        for entry in policy.files() {
+        // The modes come first in an image. An `execute` needs to know the `own` on the same path.
+        let is_early = |it: &FileEntry<'_>| it.role.mode().is_some() || it.role == FileRole::Own;
+        let late = policy.files().filter(|it| !is_early(it));
+        for entry in policy.files().filter(is_early).chain(late) {
             let mark = Mark {
                 zone: entry.zone,
                 role: entry.role,
                 rule: entry.rule,
                 condition: policy.condition(entry.rule).unwrap_or_default(),
+                opens_nothing: entry.role == FileRole::Execute
+                    && self.is_covered(&entry, |role| role == FileRole::Own),
             };
             match entry.role.mode() {
                 Some(mode) => self.add_mode(mode, mark)?,
@@ -304,20 +318,24 @@ impl<M: Memory> Tree<M> {
     }
 
     fn add_rule(&mut self, entry: &FileEntry<'_>, mark: Mark) -> Result<(), Full> {
-        let (zone, is_private) = (Writers(entry.zone.0), entry.role == FileRole::Private);
+        let (zone, is_private) = (Writers(entry.zone.0), entry.role.closes());
         let is_confined = self.mode(entry.zone) != FileMode::Open;
         let (guard, writers) = match entry.role {
             FileRole::Private => (zone, zone),
+            FileRole::Own => (Writers::SEVERAL, zone),
             FileRole::Write => (Writers::NONE, zone),
             FileRole::Execute => (Writers::NONE, Writers::NONE),
             // A rename of a directory above would make the path writable.
-            _ if is_confined && self.is_writable_for(entry) => (Writers::SEVERAL, Writers::NONE),
+            _ if is_confined && self.is_covered(entry, FileRole::grants_write) => {
+                (Writers::SEVERAL, Writers::NONE)
+            }
             _ => (Writers::NONE, Writers::NONE),
         };
         let node = self.add_path(entry.path, guard)?;
         self.nodes.update(node, |node| {
             node.has_grants = true;
             node.is_private |= is_private;
+            node.is_owned |= entry.role == FileRole::Own;
             if is_confined {
                 node.writers = node.writers.and(writers);
             }
@@ -328,12 +346,12 @@ impl<M: Memory> Tree<M> {
         self.marks.add(node, entry.zone.0.into(), mark).map(drop)
     }
 
-    /// Whether an earlier entry lets the zone of this one change its path. Entries are sorted by path.
-    fn is_writable_for(&self, entry: &FileEntry<'_>) -> bool {
+    /// Whether an earlier entry of the same zone with such a role covers this one's path. Entries are sorted by path.
+    fn is_covered(&self, entry: &FileEntry<'_>, is_role: impl Fn(FileRole) -> bool) -> bool {
         let mut nodes = self.nodes.upward(self.locate(entry.path).name.node);
         nodes.any(|(node, _)| {
             let mut grants = self.marks.children(node, entry.zone.0.into());
-            grants.any(|(_, mark)| mark.role.grants_write())
+            grants.any(|(_, mark)| is_role(mark.role))
         })
     }
 
@@ -388,13 +406,32 @@ impl<M: Memory> Tree<M> {
         self.descend(ROOT, words.as_slice())
     }
 
+    /// The accounts of the policy.
+    #[inline(always)]
+    pub fn accounts(&self) -> &Accounts {
+        &self.accounts
+    }
+
+    /// The key of a zone's marks.
+    #[inline(always)]
+    pub(super) fn key(&self, zone: ScId) -> u64 {
+        self.accounts.class_of(zone).0.into()
+    }
+
+    /// Whether a confined zone that follows another's link gets no further than that one would. Policies with the former
+    /// defaults guard only the unconfined zones.
+    #[inline(always)]
+    pub fn guards_all_followers(&self) -> bool {
+        self.has_safe_defaults
+    }
+
     /// The value of `files` for a zone.
     #[inline]
     pub fn mode(&self, zone: ScId) -> FileMode {
         if zone == ScId::DEFAULT || zone.is_exempt() {
             return FileMode::Open;
         }
-        let own = self.marks.children(ROOT, MODE | u64::from(zone.0)).next();
+        let own = self.marks.children(ROOT, MODE | self.key(zone)).next();
         own.and_then(|(_, mark)| mark.role.mode())
             .unwrap_or(self.default_mode)
     }
@@ -436,22 +473,35 @@ impl<M: Memory> Tree<M> {
 
     /// The confined zones that a rule lets change a file, whatever its conditions.
     pub fn writers(&self, at: &impl Location) -> Writers {
-        let mut writers = Writers::NONE;
-        self.each_listed(at, |_, _, node| writers = writers.and(node.writers));
-        writers
+        self.exposure(at).0
     }
 
     /// The [writers](Self::writers) of a file, and the kind of place in which zones write it without a rule: a shared
     /// one, or an engine's storage with whatever is mounted into it.
     pub fn exposure(&self, at: &impl Location) -> (Writers, Option<Area>) {
-        let (mut writers, mut place) = (Writers::NONE, None);
+        let (mut writers, mut place, mut is_private) = (Writers::NONE, None, false);
         self.each_listed(at, |name, _, node| {
-            writers = writers.and(node.writers);
+            // No account writes in a zone's private path below an `own` path.
+            is_private |= node.is_private && !node.is_owned;
+            if !(node.is_owned && is_private) {
+                writers = writers.and(node.writers);
+            }
             if node.area == Some(Area::Engine) || name.area(node) == Some(Area::Shared) {
                 place = place.or(node.area);
             }
         });
         (writers, place)
+    }
+
+    /// Whether the closest private path above a file is an `own` path.
+    pub fn is_in_own_path(&self, at: &impl Location) -> bool {
+        let mut closest = (0, false);
+        self.each_listed(at, |name, _, node| {
+            if node.is_private {
+                closest = closest.max((name.rank(node), node.is_owned));
+            }
+        });
+        closest.1
     }
 
     /// Whether a listed path that led to this target would open a closed path, or close another zone's.
@@ -526,7 +576,7 @@ impl<M: Memory> Tree<M> {
 
     /// Whether a rename of this directory would take a path below it away from a rule that restricts the zone.
     pub fn is_guarded(&self, zone: ScId, at: &impl Location) -> bool {
-        let mut found = false;
+        let (zone, mut found) = (self.accounts.class_of(zone), false);
         at.each_name(|name| {
             let node = self.nodes.get(name.node).filter(|_| name.is_exact);
             found |= node.is_some_and(|it| !it.guard.is_empty() && it.guard != Writers(zone.0));

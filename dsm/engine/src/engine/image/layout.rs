@@ -19,7 +19,7 @@ pub const MAGIC_CONTAINERS: [u8; 8] = *b"DSIPOL\0\x09";
 pub const MAGIC_FILES: [u8; 8] = *b"DSIPOL\0\x0A";
 /// The same of one that has a strict zone, a path to execute, or a rule with `sctp`.
 pub const MAGIC_STRICT: [u8; 8] = *b"DSIPOL\0\x0B";
-/// The same of one that has the [safe defaults](super::PolicyMeta::has_safe_defaults). Its layout is that of version 11.
+/// The same of one that has the [safe defaults](super::PolicyMeta::has_safe_defaults). It may have accounts.
 pub const MAGIC_SAFE_DEFAULTS: [u8; 8] = *b"DSIPOL\0\x0C";
 /// The newest version of the format that this release reads.
 pub const FORMAT: u32 = 12;
@@ -42,6 +42,10 @@ pub const NODE_LIMITS: u32 = 19;
 pub const HOST_GRANTS: u32 = 20;
 /// Kind of the second, which is a sorted list of [`Resolver`](super::Resolver).
 pub const RESOLVERS: u32 = 21;
+/// Kind of the first of two sections that may follow those in version 12, which is a list of [`AccountRange`](super::AccountRange).
+pub const ACCOUNTS: u32 = 22;
+/// Kind of the second, which is a sorted list of [`ReservedPorts`](super::ReservedPorts).
+pub const RESERVED_PORTS: u32 = 23;
 
 /// Where the first of so many sections starts.
 pub const fn body(sections: usize) -> usize {

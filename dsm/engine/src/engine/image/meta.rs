@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The result of validation: the values of the header and the location of each table.
 
+use super::super::accounts::Accounts;
 use super::super::ids::ScId;
 use super::super::outside::Prefixes;
 use super::entries::Text;
@@ -43,6 +44,9 @@ pub struct PolicyMeta {
     pub(in super::super) host_grants: Text,
     /// Where the resolvers are in the image.
     pub(in super::super) resolvers: Text,
+    pub(in super::super) accounts: Accounts,
+    /// Where the ports that accounts may not bind are in the image.
+    pub(in super::super) reserved_ports: Text,
     /// Whether a permission between two zones has node limits.
     pub(in super::super) limited_networks: bool,
     pub(in super::super) format: u8,
@@ -95,6 +99,8 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     node_limits: Text { offset: 0, len: 0 },
     host_grants: Text { offset: 0, len: 0 },
     resolvers: Text { offset: 0, len: 0 },
+    accounts: Accounts::NONE,
+    reserved_ports: Text { offset: 0, len: 0 },
     limited_networks: false,
     format: 3,
     requests: false,
@@ -186,9 +192,15 @@ impl PolicyMeta {
         }
     }
 
-    /// Whether the policy selects processes for zones by itself.
+    /// The policy's `<accounts>`.
+    #[inline(always)]
+    pub const fn accounts(&self) -> &Accounts {
+        &self.accounts
+    }
+
+    /// Whether the policy selects processes for zones by itself, with a `<workload>` or with `<accounts>`.
     pub const fn has_workloads(&self) -> bool {
-        self.workloads.count != 0
+        self.workloads.count != 0 || !self.accounts.is_empty()
     }
 
     /// Whether the policy has container selectors. They do not count as [workloads](Self::has_workloads).
@@ -248,9 +260,9 @@ impl PolicyMeta {
         self.flags & flags::KERNEL_AS_DEFAULT != 0
     }
 
-    /// Whether a rule denies traffic between two zones.
+    /// Whether a rule denies traffic between two zones, as `<accounts>` does.
     pub const fn has_zone_denies(&self) -> bool {
-        self.zone_denies
+        self.zone_denies || !self.accounts.is_empty()
     }
 
     /// Whether a network permission names the node of its source or of its target.

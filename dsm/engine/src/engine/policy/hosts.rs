@@ -29,6 +29,7 @@ impl<'a> Policy<'a> {
         host: HostId,
     ) -> impl Iterator<Item = HostGrant> + use<'a> {
         let section = self.meta.host_grants.within(self.bytes, 0);
+        let zone = self.class_of(zone);
         let last = u64::from(zone.0) << 32 | u64::from(host.get());
         let first = match host {
             HostId::ANY => u64::from(zone.0) << 32,

@@ -5,6 +5,7 @@
 mod container;
 mod hosts;
 mod nodes;
+mod ports;
 mod program;
 mod unix;
 mod workload;
@@ -43,6 +44,12 @@ const fn first(a: u32, b: u32) -> u32 {
 }
 
 impl Finding {
+    /// A deny by this rule; nothing for 0.
+    #[inline(always)]
+    pub(super) const fn denied(deny: u32) -> Self {
+        Self { grant: 0, deny }
+    }
+
     /// Takes what an entry says, if its rule holds.
     #[inline(always)]
     pub(super) fn note(&mut self, policy: &Policy<'_>, bit: u16, allow: u16, deny: u16, rule: u32) {
@@ -192,6 +199,12 @@ impl<'a> Policy<'a> {
         self.meta
     }
 
+    /// The ScID under which rules name a zone: an account's class, and any other zone's own.
+    #[inline(always)]
+    pub fn class_of(&self, zone: ScId) -> ScId {
+        self.meta.accounts.class_of(zone)
+    }
+
     /// The bytes of a name or path that an entry refers to.
     pub(super) fn text(&self, text: Text) -> &'a [u8] {
         text.within(self.bytes, self.meta.texts)
@@ -239,6 +252,10 @@ impl<'a> Policy<'a> {
         target: ScId,
         permission: SocketPermission,
     ) -> Finding {
+        let (subject, target) = match self.meta.accounts.classes(subject, target) {
+            Ok(classes) => classes,
+            Err(rule) => return Finding::denied(rule),
+        };
         let mut finding = Finding::default();
         let bit = permission.bit();
         let table = &self.meta.sockets;
@@ -257,6 +274,10 @@ impl<'a> Policy<'a> {
         target: ScId,
         bits: u16,
     ) -> Finding {
+        let (subject, target) = match self.meta.accounts.classes(subject, target) {
+            Ok(classes) => classes,
+            Err(rule) => return Finding::denied(rule),
+        };
         let mut finding = Finding::default();
         let policy = self.on(node);
         let table = &self.meta.processes;
@@ -282,7 +303,7 @@ impl<'a> Policy<'a> {
 
     /// What the system permissions say: those for any node and those for this one.
     pub(super) fn find_system(&self, subject: ScId, node: SnId, bit: u16) -> Finding {
-        let mut finding = Finding::default();
+        let (subject, mut finding) = (self.class_of(subject), Finding::default());
         self.probe_system(subject, SnId::NONE, bit, &mut finding);
         if !node.is_none() {
             self.probe_system(subject, node, bit, &mut finding);
@@ -292,7 +313,7 @@ impl<'a> Policy<'a> {
 
     /// Whether a system permission of a zone has a bit that marks the zone, whatever the rule's conditions.
     pub(super) fn has_mark(&self, zone: ScId, bit: u16) -> bool {
-        let mut found = false;
+        let (zone, mut found) = (self.class_of(zone), false);
         self.scan(
             &self.meta.systems,
             SystemEntry::words(zone, SnId::NONE),
@@ -444,7 +465,7 @@ impl<'a> Policy<'a> {
 
     /// The ScID and rule that a parent's exec of a labelled binary leads to.
     pub(super) fn find_transition(&self, parent: ScId, binary: ScId) -> Option<(ScId, u32)> {
-        let mut found = None;
+        let (parent, mut found) = (self.class_of(parent), None);
         self.scan(
             &self.meta.transitions,
             TransitionEntry::words(parent, binary),
@@ -471,7 +492,7 @@ impl<'a> Policy<'a> {
         if self.meta.instances.count == 0 {
             return None;
         }
-        let mut found = None;
+        let (parent, mut found) = (self.class_of(parent), None);
         who.each_name(|name| {
             for user in [ANY_USER, who.user] {
                 found = self.probe_instance(parent, binary, &name, user).or(found);
@@ -510,7 +531,7 @@ impl<'a> Policy<'a> {
     /// Whether there is an entry that lets this node, or with no node anybody named, speak for a ScID.
     #[inline]
     pub(super) fn has_hosting(&self, node: SnId, scid: ScId) -> bool {
-        let mut found = false;
+        let (scid, mut found) = (self.class_of(scid), false);
         self.scan(
             &self.meta.hostings,
             HostingEntry::words(node, scid),

@@ -34,7 +34,7 @@ impl Policy<'_> {
         zone: ScId,
         pin: Option<&[u8; 32]>,
     ) -> Option<ProgramEntry> {
-        let mut found = None;
+        let (zone, mut found) = (self.class_of(zone), None);
         let words = ProgramEntry::words(zone, pin);
         self.scan(&self.meta().programs, words, |e: &ProgramEntry| {
             found = (e.zone == zone && e.pin() == pin).then_some(*e);

@@ -18,6 +18,10 @@ impl Policy<'_> {
         permission: ProcessPermission,
         path: &[u8],
     ) -> Finding {
+        let (subject, target) = match self.meta.accounts.classes(subject, target) {
+            Ok(classes) => classes,
+            Err(rule) => return Finding::denied(rule),
+        };
         let mut finding = Finding::default();
         if self.meta().unix.count == 0 || path.len() > MAX_SOCKET_PATH {
             return finding;
@@ -46,6 +50,7 @@ impl Policy<'_> {
         name: Name<'_>,
         mut f: impl FnMut(&UnixEntry),
     ) {
+        let subject = self.class_of(subject);
         let words = UnixEntry::words(subject, name.hash());
         self.scan(&self.meta().unix, words, |e: &UnixEntry| {
             if e.key() == words && name.is(self.text(e.path)) {

@@ -4,7 +4,7 @@
 use super::super::ids::{ScId, SnId};
 use super::super::image::{Entry, WorkloadEntry};
 use super::super::instance::{Instance, Name, ANY_USER};
-use super::super::permission::CHROOT;
+use super::super::permission::{BY_USER, CHROOT};
 use super::super::workload::{file_name, socket_unit, user_slice, Selected};
 use super::Policy;
 
@@ -46,21 +46,30 @@ impl<'a> Policy<'a> {
             return None;
         }
         let (mut rank, mut best) = (0_u32, None);
+        let mut take = |selected: Selected<'a>| {
+            if rank < below {
+                best = Some(Selected { rank, ..selected });
+                rank = rank.wrapping_add(1);
+            }
+        };
         let mut probe = |name: &Name<'_>, hash: u64, user: u32, file: &[u8]| {
+            // An account ranks just below a selector for its user.
+            if user != ANY_USER && file.is_empty() && name.is(b"") {
+                self.account(user).map(&mut take);
+            }
             let words = WorkloadEntry::words(WorkloadEntry::mix(hash, file), user);
             self.each_workload(words, |e| {
                 let path = self.text(e.path);
                 let matches = name.is(self.text(e.name)) && file_name(path) == file;
-                if matches && rank < below {
-                    best = Some(Selected {
+                if matches {
+                    take(Selected {
                         zone: e.zone,
                         rule: e.rule,
                         path,
                         by_path_alone: e.name.len == 0 && e.user == ANY_USER,
                         has_cgroup: e.name.len != 0,
-                        rank,
+                        rank: 0,
                     });
-                    rank = rank.wrapping_add(1);
                 }
             });
         };
@@ -80,6 +89,30 @@ impl<'a> Policy<'a> {
             }
         });
         best
+    }
+
+    fn account(&self, user: u32) -> Option<Selected<'a>> {
+        let mut ranges = self.meta().accounts().ranges();
+        let (zone, rule) = ranges.find_map(|it| Some((it.zone_of(user)?, it.rule)))?;
+        Some(Selected {
+            zone,
+            rule,
+            path: b"",
+            by_path_alone: false,
+            has_cgroup: false,
+            rank: 0,
+        })
+    }
+
+    /// The zone that a process in `default` enters when it takes the uid in `who` for good, without executing a program.
+    ///
+    /// A selector that matches root in the same cgroup does not count. It is for a whole service, whose main process has
+    /// the sockets.
+    pub fn zone_of_new_user(&self, who: &Instance<'_>) -> Option<ScId> {
+        let zone = |who: &Instance<'_>| Some(self.workload_below(who, &[], u32::MAX)?.zone);
+        zone(who).filter(|found| {
+            self.has_mark(*found, BY_USER) && zone(&Instance { user: 0, ..*who }) != Some(*found)
+        })
     }
 
     /// Calls `f` with each selector of a key that applies on this node. Those that name nodes come last, and so win.

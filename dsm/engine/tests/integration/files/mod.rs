@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of file rules. `generated` compares the engine with `model`, and the others hold examples.
 
+mod accounts;
 mod aliases;
 mod changes;
 mod generated;

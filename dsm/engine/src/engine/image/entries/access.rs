@@ -4,8 +4,8 @@
 use super::super::super::bytes::{array_at, u16_at, u32_at};
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::permission::{
-    ProcessPermission, SocketPermission, SystemPermission, CHROOT, CLOSED, ENCRYPT, PERMISSIVE,
-    SCTP_SOCKETS,
+    ProcessPermission, SocketPermission, SystemPermission, BY_USER, CHROOT, CLOSED, ENCRYPT,
+    PERMISSIVE, SCTP_SOCKETS,
 };
 use super::super::layout::Kind;
 use super::entry::{mask_fault, zone_fault, Entry};
@@ -154,7 +154,7 @@ impl Entry for SystemEntry {
                     6,
                     self.allow,
                     self.deny,
-                    SystemPermission::MASK | CHROOT | ENCRYPT | PERMISSIVE | SCTP_SOCKETS,
+                    SystemPermission::MASK | CHROOT | ENCRYPT | PERMISSIVE | SCTP_SOCKETS | BY_USER,
                 )
             })
             .or_else(|| {

@@ -31,10 +31,12 @@ pub enum FileRole {
     Execute = 9,
     /// A `<program>` of the zone has the path.
     Program = 10,
+    /// Each account of the class may read and write what its uid owns below the path. Other zones may not.
+    Own = 11,
 }
 
 impl FileRole {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Private,
         Self::Write,
         Self::Read,
@@ -45,6 +47,7 @@ impl FileRole {
         Self::Strict,
         Self::Execute,
         Self::Program,
+        Self::Own,
     ];
 
     /// The roles that an attribute of `<files>` gives, each with the name of that attribute.
@@ -53,6 +56,7 @@ impl FileRole {
         (Self::Write, "write"),
         (Self::Read, "read"),
         (Self::Execute, "execute"),
+        (Self::Own, "own"),
     ];
 
     /// The role that sets a mode.
@@ -70,7 +74,12 @@ impl FileRole {
     #[inline]
     pub const fn mode(self) -> Option<FileMode> {
         match self {
-            Self::Private | Self::Write | Self::Read | Self::Execute | Self::Program => None,
+            Self::Private
+            | Self::Write
+            | Self::Read
+            | Self::Execute
+            | Self::Program
+            | Self::Own => None,
             Self::Open => Some(FileMode::Open),
             Self::Audit => Some(FileMode::Audit),
             Self::Confined => Some(FileMode::Confined),
@@ -84,12 +93,18 @@ impl FileRole {
         self as u8 >= Self::StrictAudit as u8
     }
 
+    /// Whether the role closes the path to other zones.
+    #[inline(always)]
+    pub const fn closes(self) -> bool {
+        matches!(self, Self::Private | Self::Own)
+    }
+
     /// Whether the role lets its zone change the path. There is no wildcard arm, so that a new role
     /// does not compile until it is listed here.
     #[inline(always)]
     pub const fn grants_write(self) -> bool {
         match self {
-            Self::Private | Self::Write => true,
+            Self::Private | Self::Write | Self::Own => true,
             Self::Read | Self::Execute | Self::Program => false,
             Self::Open | Self::Audit | Self::Confined | Self::StrictAudit | Self::Strict => false,
         }

@@ -2,6 +2,7 @@
 //! The entries of each section: their byte layout, key, order and valid values.
 
 mod access;
+mod accounts;
 mod condition;
 mod container;
 mod entry;
@@ -17,6 +18,7 @@ mod unix;
 mod workload;
 
 pub use access::{AccessEntry, ProcessEntry, SocketEntry, SystemEntry};
+pub use accounts::{AccountRange, ReservedPorts};
 pub use condition::ConditionEntry;
 pub use container::ContainerEntry;
 pub use entry::{Entry, Text};

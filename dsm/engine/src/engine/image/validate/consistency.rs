@@ -4,7 +4,8 @@
 use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::permission::{
-    NetworkPermission, ASSOCIATE, CHROOT, CLOSED, ENCRYPT, PERMISSIVE, REQUEST, SCTP_SOCKETS,
+    NetworkPermission, ASSOCIATE, BY_USER, CHROOT, CLOSED, ENCRYPT, PERMISSIVE, REQUEST,
+    SCTP_SOCKETS,
 };
 use super::super::super::policy::Policy;
 use super::super::super::protocols;
@@ -126,6 +127,13 @@ impl Summary {
                 )?;
                 self.meta.sctp = true;
             }
+            check(
+                !has_bit(meta, (BY_USER, 12), at, masks)?
+                    || e.deny & BY_USER == 0 && e.node.is_none(),
+                at,
+                "the bit for zones of users only as a grant for any node",
+                (e.allow | e.deny) as u64,
+            )?;
             if (e.allow | e.deny) & ENCRYPT != 0 {
                 check(
                     meta.format >= 7 && e.deny & ENCRYPT == 0 && e.node.is_none(),

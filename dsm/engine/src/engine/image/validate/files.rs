@@ -5,7 +5,7 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::super::files::is_canonical;
 use super::super::super::ids::ScId;
 use super::super::super::policy::Policy;
-use super::super::entries::{FileEntry, FileRole};
+use super::super::entries::{AccountRange, FileEntry, FileRole};
 use super::super::error::ImageError;
 use super::super::header;
 use super::super::meta::PolicyMeta;
@@ -38,6 +38,11 @@ pub(super) fn check_files(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageEr
             require(
                 entry.role != FileRole::Program || !is_conditional,
                 "a program without a condition",
+            )?;
+            let mut classes = meta.accounts.ranges().map(AccountRange::class);
+            require(
+                entry.role != FileRole::Own || classes.any(|it| it == entry.zone),
+                "a class of accounts",
             )?;
             require(is_canonical(entry.path), "a canonical absolute path")?;
             require(

@@ -2,6 +2,7 @@
 //! Validation of a policy image. It checks every byte and stops at the first error, so the order of the checks decides
 //! which error an image gives.
 
+mod accounts;
 mod check;
 mod consistency;
 mod files;
@@ -30,6 +31,7 @@ pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, Image
     files::check_files(bytes, &summary.meta)?;
     hosts::check_grants(bytes, &meta)?;
     hosts::check_resolvers(bytes, &meta)?;
+    accounts::check_ports(bytes, &meta)?;
     if meta.format >= 4 {
         consistency::check_conditions(bytes, &meta)?;
     }

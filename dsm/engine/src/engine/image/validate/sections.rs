@@ -13,11 +13,12 @@ use super::super::entries::{
 use super::super::error::ImageError;
 use super::super::header;
 use super::super::layout::{
-    body, Kind, DESCRIPTOR_LEN, FILES, HEADER_LEN, HOST_GRANTS, MAX_BUCKET_BITS, MAX_BUCKET_LEN,
-    NAMES, NODE_LIMITS, RESOLVERS, TEXTS,
+    body, Kind, ACCOUNTS, DESCRIPTOR_LEN, FILES, HEADER_LEN, HOST_GRANTS, MAX_BUCKET_BITS,
+    MAX_BUCKET_LEN, NAMES, NODE_LIMITS, RESERVED_PORTS, RESOLVERS, TEXTS,
 };
 use super::super::meta::PolicyMeta;
 use super::super::table::{entry_at, Table};
+use super::accounts;
 use super::check::{check, check_format, each, field, zeros};
 
 /// Checks the sections in their order, and returns the header's values with the location of each table.
@@ -87,12 +88,16 @@ pub(super) fn read(bytes: &[u8], header: &PolicyMeta) -> Result<PolicyMeta, Imag
         let is_needed = meta.has_node_limits() || sections > NODE_LIMITS;
         check(is_needed, header::SECTIONS, expected, NODE_LIMITS.into())?;
     }
-    if sections == RESOLVERS {
+    if sections >= RESOLVERS {
         meta.host_grants = reader.plain(19, HOST_GRANTS)?;
         meta.resolvers = reader.plain(20, RESOLVERS)?;
         let expected = "18 or 19 sections for a policy without names or resolvers";
-        let is_needed = meta.has_host_names() || meta.has_resolvers();
+        let is_needed = meta.has_host_names() || meta.has_resolvers() || sections > RESOLVERS;
         check(is_needed, header::SECTIONS, expected, RESOLVERS.into())?;
+    }
+    if sections == RESERVED_PORTS {
+        meta.accounts = accounts::read_ranges(bytes, reader.plain(21, ACCOUNTS)?, meta.rules)?;
+        meta.reserved_ports = reader.plain(22, RESERVED_PORTS)?;
     }
     reader.finish()?;
     Ok(meta)
