@@ -69,9 +69,11 @@ function showOverview(overview) {
 }
 
 function knownZones() {
-  const { zones, map: flows } = state.overview;
+  const { zones, accounts, map: flows } = state.overview;
   const ends = flows?.edges.flatMap((edge) => [edge.source, edge.target]) ?? [];
-  return [...new Set([...(zones ?? []).map(([scid]) => scid), ...ends])];
+  // A class has no flows of its own. Its accounts appear once they have some.
+  const declared = (zones ?? []).map(([scid]) => scid).filter((scid) => !accounts?.some((range) => range.class === scid));
+  return [...new Set([...declared, ...ends])];
 }
 
 /** The edges that fit on the map, and the zones at their ends. */

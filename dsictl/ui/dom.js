@@ -72,9 +72,13 @@ export function namesOf(overview) {
   ]);
   const nodes = new Map(overview.nodes.map((node) => [node.snid, node.name]));
   const fileModes = new Map(overview.file_modes ?? []);
+  const rangeOf = (scid) => overview.accounts?.find((range) => scid >= range.scid && scid < range.scid + range.count);
   return {
-    fileMode: (scid) => fileModes.get(scid),
-    zone: (scid) => zones.get(scid) ?? `ScID ${scid}`,
+    fileMode: (scid) => fileModes.get(rangeOf(scid)?.class ?? scid),
+    zone(scid) {
+      const range = rangeOf(scid);
+      return range ? `${zones.get(range.class)}/${range.user + scid - range.scid}` : zones.get(scid) ?? `ScID ${scid}`;
+    },
     node: (snid) => nodes.get(snid) ?? `SnID ${snid}`,
   };
 }

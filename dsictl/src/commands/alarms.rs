@@ -238,10 +238,7 @@ async fn with_names(mut names: NameCache, alarms: Vec<v1::Alarm>) -> Listed {
     let alarms = alarms.map(|it| (names.node_at(it.snid, it.last_unix_ms), Alarm::from(it)));
     let alarms = alarms.map(|(node, alarm)| Alarm {
         node,
-        zone: alarm
-            .scid
-            .and_then(|it| zones.context(it))
-            .map(str::to_owned),
+        zone: alarm.scid.and_then(|it| zones.zone(it)),
         ..alarm
     });
     Listed {

@@ -77,12 +77,15 @@ struct Party {
     snid: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
+    /// Whether the zone is a class of accounts, whose ScID appears in no document.
+    #[serde(skip)]
+    is_class: bool,
 }
 
 impl Party {
     fn text(&self) -> String {
         let context = match &self.context {
-            Some(name) if self.scid == u32::MAX => escape_unprintable(name),
+            Some(name) if self.scid == u32::MAX || self.is_class => escape_unprintable(name),
             Some(name) => format!("{} ({})", self.scid, escape_unprintable(name)),
             None => self.scid.to_string(),
         };
@@ -212,7 +215,8 @@ async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Result<Event, Fa
     let names = naming.policy(event.policy_version).await?;
     let party = |scid, snid, cluster: Option<String>| Party {
         scid,
-        context: names.context(scid).map(str::to_owned),
+        context: names.zone(scid),
+        is_class: names.class(scid).is_some(),
         snid,
         node: names.node(snid).map(str::to_owned).or(cluster),
     };
@@ -248,12 +252,14 @@ mod tests {
                 context: Some("phonemania".to_owned()),
                 snid: 1,
                 node: Some("colby".to_owned()),
+                is_class: false,
             },
             target: Party {
                 scid: 20,
                 context: None,
                 snid: 2,
                 node: None,
+                is_class: false,
             },
             rule_text: "no rule (the policy's default)".to_owned(),
             refusal: Denial {

@@ -2,6 +2,7 @@
 //! `dsictl flows`: shows who connects to whom, from the servers' history or live.
 
 mod containers;
+mod zones;
 
 use std::{
     io::{self, Write},
@@ -20,7 +21,10 @@ use dsi_engine::text::escape_unprintable;
 use dsp_schema::Names;
 use serde::Serialize;
 
-use self::containers::{Legend, Selection};
+use self::{
+    containers::{Legend, Selection},
+    zones::Zones,
+};
 use super::shared::flows::{self, Gaps, Loss, NamedFlow, parse_time, verdict_name};
 use super::shared::hosts::HostNames;
 use crate::{
@@ -32,7 +36,7 @@ use crate::{
 /// `dsictl flows`
 #[derive(Debug, Args)]
 pub struct Flows {
-    /// Only flows with this zone at either end, by name or ScID
+    /// Only flows with this zone at either end, by name or ScID; a group or a class of accounts selects its members
     #[arg(long, value_delimiter = ',', value_name = "ZONE")]
     pub zone: Vec<String>,
     /// Only flows from this zone
@@ -97,29 +101,24 @@ fn verdict_parser() -> impl TypedValueParser<Value = FlowVerdict> {
     })
 }
 
-/// The ScIDs of the zones that an option names. A numeric ScID need not be declared, because recorded flows can be
-/// older than the policy.
-fn zones(option: &'static str, given: &[String], names: &Names) -> Result<Vec<u32>, Failure> {
-    let reserved = [ScId::DEFAULT, ScId::OUTSIDE, ScId::KERNEL].map(|it| it.0);
-    let zone = |text: &String| {
-        let mut all = names.contexts().map(|it| it.0).chain(reserved);
-        let named = all.find(|scid| names.context(*scid) == Some(text));
-        named.or_else(|| text.parse().ok()).ok_or_else(|| Failure::Filter {
-            option,
-            problem: format!(
-                "the newest policy declares no zone `{text}`; use a name from `dsictl policy show`, `default`, `outside` or a ScID"
-            ),
-        })
-    };
-    given.iter().map(zone).collect()
-}
-
 impl Flows {
-    async fn filter(&self, cache: &mut NameCache) -> Result<v1::FlowFilter, Failure> {
+    async fn zones(&self, cache: &mut NameCache) -> Result<[Zones; 3], Failure> {
         let names = match [&self.zone, &self.from, &self.to].map(Vec::is_empty) {
             [true, true, true] => Names::default(),
             _ => cache.newest_policy().await?,
         };
+        Ok([
+            Zones::of("--zone", &self.zone, &names)?,
+            Zones::of("--from", &self.from, &names)?,
+            Zones::of("--to", &self.to, &names)?,
+        ])
+    }
+
+    fn filter(
+        &self,
+        [either, from, to]: &[Zones; 3],
+        cache: &NameCache,
+    ) -> Result<v1::FlowFilter, Failure> {
         let node = |text: &String| {
             let snid = cache.node_number(text).or_else(|| text.parse().ok());
             snid.ok_or_else(|| Failure::Filter {
@@ -130,9 +129,9 @@ impl Flows {
             })
         };
         Ok(v1::FlowFilter {
-            scids: zones("--zone", &self.zone, &names)?,
-            source_scids: zones("--from", &self.from, &names)?,
-            target_scids: zones("--to", &self.to, &names)?,
+            scids: either.listed(),
+            source_scids: from.listed(),
+            target_scids: to.listed(),
             snids: self.node.iter().map(node).collect::<Result<_, _>>()?,
             ports: self.port.iter().copied().map(u32::from).collect(),
             protocols: self.protocol.clone(),
@@ -243,19 +242,29 @@ pub fn flows(arguments: &Flows, profile: &Path, output: &Output) -> Result<(), F
     let session = Session::open(profile)?;
     session.with_leader(async |client| {
         let mut cache = NameCache::for_history(&session, client).await?;
-        let mut filter = arguments.filter(&mut cache).await?;
+        let zones = arguments.zones(&mut cache).await?;
+        let mut filter = arguments.filter(&zones, &cache)?;
         let selection = Selection::of(arguments, &mut filter, (&session, &cache), output).await?;
-        let shows = |flow: &v1::Flow| arguments.shows(flow, selection.as_ref());
+        let shows = |flow: &v1::Flow| {
+            zones::select(&zones, flow) && arguments.shows(flow, selection.as_ref())
+        };
         if arguments.follow {
             return follow(shows, &session, filter, &mut cache, output).await;
         }
+        // If the server cannot select the zones, the flows of other zones must not use up the limit.
+        let limits_here = arguments.limit != 0 && zones.iter().any(Zones::are_too_many);
         let request = v1::QueryFlowsRequest {
             filter: Some(filter),
-            limit: arguments.limit,
+            limit: if limits_here { 0 } else { arguments.limit },
             merge_nodes: arguments.by_zone,
             merge_addresses: arguments.by_zone,
         };
-        let response = flows::query(&session, request).await?;
+        let mut response = flows::query(&session, request).await?;
+        if limits_here {
+            response.flows.retain(shows);
+            let kept = response.flows.len().min(arguments.limit as usize);
+            response.omitted += response.flows.drain(kept..).count() as u64;
+        }
         let gaps = Gaps::new(&response, arguments.since, &cache);
         let hosts = HostNames::fetch(&session, &response.flows).await?;
         let mut flows = Vec::new();

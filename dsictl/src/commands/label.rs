@@ -353,9 +353,7 @@ fn entry(item: &fs::DirEntry, names: Option<&Names>) -> Option<Entry> {
         || metadata.gid().to_string(),
         |group| group.name().to_string_lossy().into_owned(),
     );
-    let context = scid
-        .and_then(|scid| names?.context(scid))
-        .map(str::to_owned);
+    let context = scid.and_then(|scid| names?.zone(scid));
     Some(Entry {
         mode: mode_text(metadata.mode()),
         owner,

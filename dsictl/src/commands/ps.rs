@@ -95,7 +95,7 @@ pub fn ps(arguments: &Ps, profile: &Path, output: &Output) -> Result<(), Failure
     let describe = |process: &v1::ProcessContext| Process {
         pid: process.pid,
         scid: process.scid,
-        name: names.context(process.scid).map(str::to_owned),
+        name: names.zone(process.scid),
         // A process chooses its own command line, which must not control the terminal.
         command: escape_unprintable(&process.command),
         owner: Owner::of(process),

@@ -64,7 +64,7 @@ struct Process {
 
 impl Socket {
     fn new(socket: v1::SocketInfo, names: &Names, nodes: Option<&NameCache>) -> Self {
-        let zone = |scid| names.context(scid).map(str::to_owned);
+        let zone = |scid| names.zone(scid);
         let (scid, snid) = (socket.peer_scid, socket.peer_snid);
         let node = nodes.map_or_else(|| names.node(snid), |nodes| nodes.node(snid));
         let peer = Peer {

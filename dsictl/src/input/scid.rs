@@ -51,21 +51,19 @@ impl ScidArgument {
             (Self::Name(name), None) => Err(Failure::NameWithoutPolicy { name: name.clone() }),
             (Self::Name(name), Some(file)) => {
                 let document = policy_file::parse_file(file)?;
-                document
-                    .contexts
-                    .iter()
-                    .find(|context| context.name == *name && context.scid == context.last)
-                    .map(|context| context.scid)
-                    .ok_or_else(|| Failure::UnknownName {
-                        name: name.clone(),
-                        policy: file.to_owned(),
-                        known: document
-                            .contexts
-                            .iter()
-                            .filter(|context| context.scid == context.last)
-                            .map(|context| context.name.clone())
-                            .collect(),
-                    })
+                let names = document.names();
+                // No process or file belongs to a class, only to one of its accounts.
+                let zone = names.find(name).filter(|it| names.class(it.0).is_none());
+                let zones = document.contexts.iter().filter(|it| it.scid == it.last);
+                let known = zones.map(|it| match names.class(it.scid.0) {
+                    Some(_) => format!("{}/UID", it.name),
+                    None => it.name.clone(),
+                });
+                zone.ok_or_else(|| Failure::UnknownName {
+                    name: name.clone(),
+                    policy: file.to_owned(),
+                    known: known.collect(),
+                })
             }
         }
     }

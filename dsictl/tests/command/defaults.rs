@@ -118,6 +118,26 @@ fn the_new_defaults_are_listed_and_need_consent() {
 }
 
 #[test]
+fn the_list_names_the_zones_of_users_and_those_that_follow_links() {
+    let world = World::start();
+    apply_former(&world, POLICY, 1).unwrap();
+    let list = |policy: &str| apply(&world, policy, &["--dry-run"]).ends(0).stdout;
+    let of_user = POLICY.replace(
+        "ScID='10'/>",
+        "ScID='10' files='open'><workload user='2000'/></zone>",
+    );
+    shows(
+        &list(&of_user),
+        &["rules of these zones: web\n", "that zone too: db\n"],
+    );
+    let open = list(&POLICY.replace("mode=", "files='open' mode="));
+    assert!(
+        !open.contains("gives up root") && !open.contains("symbolic link"),
+        "{open}"
+    );
+}
+
+#[test]
 fn the_list_names_the_addresses_that_would_be_cut_off() {
     let world = World::start();
     let munster = world.join_at("munster", &["192.0.2.1"], FORMAT);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of the built command: alone, and against a server.
 
+mod accounts;
 mod admin;
 mod alarms;
 mod analysis;

@@ -24,7 +24,9 @@ use dsi_engine::image::{
 };
 use dsi_engine::outside::Address;
 use dsi_engine::permission::{ASSOCIATE, Tuple};
-use dsi_engine::{Condition, NetworkPermission, Phase, ScId, SnId, SocketPermission, protocols};
+use dsi_engine::{
+    Accounts, Condition, NetworkPermission, Phase, ScId, SnId, SocketPermission, protocols,
+};
 use std::collections::HashMap;
 use std::hash::Hash;
 
@@ -130,7 +132,10 @@ impl Claim {
 
 /// All [`Claim`]s of an image: first those about several pairs of zones, then the others sorted by their pair of zones.
 #[derive(Debug)]
-pub(super) struct Claims(Vec<Claim>);
+pub(super) struct Claims {
+    all: Vec<Claim>,
+    accounts: Accounts,
+}
 
 impl Claims {
     /// The claims of an image whose source and target both satisfy `zones`.
@@ -148,7 +153,7 @@ impl Claims {
         reader.outside();
         reader.transitions();
         reader.hostings();
-        Self::indexed(reader.claims)
+        Self::indexed(reader.claims, image)
     }
 
     /// The same for its grants by host name.
@@ -160,7 +165,7 @@ impl Claims {
             claims,
         };
         reader.hosts();
-        Self::indexed(reader.claims)
+        Self::indexed(reader.claims, image)
     }
 
     /// The claims that can decide on SCTP associations, given all other claims of the image.
@@ -202,34 +207,37 @@ impl Claims {
             family: Family::Association,
             ..claim
         });
-        Self::indexed(claims.collect())
+        Self::indexed(claims.collect(), image)
     }
 
-    fn indexed(mut claims: Vec<Claim>) -> Self {
+    fn indexed(mut claims: Vec<Claim>, image: &Image<'_>) -> Self {
         let datagrams = claims
             .iter()
             .filter(|claim| claim.family == Family::Network && claim.names(DATAGRAMS));
         claims.extend(datagrams.map(Claim::turned).collect::<Vec<_>>());
         claims.sort_by_cached_key(Claim::key);
-        Self(claims)
+        Self {
+            all: claims,
+            accounts: *image.meta().accounts(),
+        }
     }
 
     pub(super) fn of_family(&self, family: Family) -> impl Iterator<Item = &Claim> {
-        self.0.iter().filter(move |claim| claim.family == family)
+        self.all.iter().filter(move |claim| claim.family == family)
     }
 
-    /// The claims about one pair of zones. Claims about a single zone have the kernel as their target.
+    /// The claims about one pair of zones, or about their classes. Claims about a single zone have the kernel as their target.
     pub(super) fn between(
         &self,
         family: Family,
         source: ScId,
         target: ScId,
     ) -> impl Iterator<Item = &Claim> {
-        let (source, target) = (u128::from(source.0), u128::from(target.0));
+        let [source, target] = [source, target].map(|it| u128::from(self.accounts.class_of(it).0));
         let key = Some((family, source, target));
         let (wide, single) = self
-            .0
-            .split_at(self.0.partition_point(|claim| claim.key().is_none()));
+            .all
+            .split_at(self.all.partition_point(|claim| claim.key().is_none()));
         let wide = wide.iter().filter(move |claim| {
             claim.family == family
                 && claim.sources.contains(source)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! All that differs between two policies, in one list.
 
+use super::accounts::{self, AccountsChange};
 use super::change::{Change, Setting};
 use super::compiled::Compiled;
 use super::decisions;
@@ -18,6 +19,8 @@ pub enum PolicyChange {
     Decision(Change),
     /// A zone of the new policy that gets this mode, and had the other.
     ZoneMode(ScId, Mode),
+    /// The uids or ScIDs of an `<accounts>`.
+    Accounts(AccountsChange),
     /// What zones may do with the addresses of some names.
     Host(HostChange),
     /// The old and the new `resolvers`; empty for a policy without them.
@@ -48,6 +51,7 @@ impl PolicyDifference {
     pub fn between(before: &Compiled, after: &Compiled) -> Self {
         let kinds = [
             decisions::compare,
+            accounts::compare,
             zone_modes,
             hosts::compare,
             resolvers,

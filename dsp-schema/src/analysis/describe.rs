@@ -124,16 +124,25 @@ impl<'n> Describer<'n> {
 
     /// Formats a zone, or `outside`.
     pub fn zone(&self, scid: ScId) -> String {
-        let now = self.names.context(scid.0);
-        let before = self.before.and_then(|names| names.context(scid.0));
+        let now = self.names.zone(scid.0);
+        let before = self.before.and_then(|names| names.zone(scid.0));
+        // The ScID of a class appears in no document.
+        let number = || match self
+            .names
+            .class(scid.0)
+            .or_else(|| self.before?.class(scid.0))
+        {
+            Some(range) => format!("ScIDs from {}", range.first_zone),
+            None => format!("ScID {scid}"),
+        };
         match (now, before) {
             (Some(now), Some(before)) if now != before => {
-                format!("{now} (ScID {scid}, before: {before})")
+                format!("{now} ({}, before: {before})", number())
             }
             (Some(name), _) | (None, Some(name)) if self.moved.contains(&scid.0) => {
-                format!("{name} (ScID {scid})")
+                format!("{name} ({})", number())
             }
-            (Some(name), _) | (None, Some(name)) => name.to_owned(),
+            (Some(name), _) | (None, Some(name)) => name,
             (None, None) => format!("ScID {scid}"),
         }
     }

@@ -117,6 +117,9 @@ impl Compiled {
                 "allowed and audited: {rule}{} would deny it, but that rule is staged",
                 self.way(question, finding)
             ),
+            (Step::Permission, Reason::DeniedByRule) if self.is_accounts_rule(finding.rule) => {
+                format!("denied: one account never reaches another, by {rule}")
+            }
             (Step::Permission, Reason::DeniedByRule) => {
                 format!("denied by {rule}{}", self.way(question, finding))
             }

@@ -39,10 +39,15 @@ pub enum Obstacle {
         /// Number of the rule.
         rule: u32,
     },
+    /// Both ends are accounts of the same `<accounts>`.
+    #[error(
+        "no rule can allow traffic between accounts; to give a user further rules, select them in a <zone>"
+    )]
+    BetweenAccounts,
     /// No rule can name the source or the target.
     #[error("no rule can name ScID {scid}")]
     Reserved {
-        /// The ScID of the kernel or of management.
+        /// The ScID of the kernel, of management or of an account.
         scid: ScId,
     },
     /// The document does not declare the source or the target.
@@ -283,6 +288,11 @@ impl Compiled {
                 binary,
                 becomes,
             } => {
+                // The rule would apply to a label, or lead into a zone, that no file or process has.
+                let mut zones = [*binary].into_iter().chain(*becomes);
+                if let Some(scid) = zones.find(|it| self.is_of_accounts(*it)) {
+                    return Err(Obstacle::Reserved { scid });
+                }
                 let ends = vec![
                     ("parent_ScID", zone(*parent)?),
                     ("binary_ScID", zone(*binary)?),
@@ -316,6 +326,10 @@ impl Compiled {
 
     /// The `<allow>` for some traffic between two ends.
     pub(super) fn allow(&self, traffic: Traffic, from: &End, to: &End) -> Result<Grant, Obstacle> {
+        let [client, server] = [from, to].map(|end| self.policy().class_of(end.scid));
+        if client == server && self.is_of_accounts(client) {
+            return Err(Obstacle::BetweenAccounts);
+        }
         let peer = |end: &End| match end.network {
             Some(addresses) => Ok(network(addresses)),
             None => self.zone_in_rule(end.scid),
@@ -376,9 +390,9 @@ impl Compiled {
         })
     }
 
-    /// How a rule refers to a zone.
+    /// How a rule refers to a zone. For an account, it names the class.
     fn zone_in_rule(&self, scid: ScId) -> Result<String, Obstacle> {
-        match scid {
+        match self.policy().class_of(scid) {
             ScId::KERNEL | ScId::MANAGEMENT => Err(Obstacle::Reserved { scid }),
             scid if self.names().declares(scid.0) => Ok(self.names().spell_context(scid.0)),
             scid => Err(Obstacle::Undeclared { scid }),
@@ -434,6 +448,9 @@ impl Compiled {
                         && !self.denies_the_clock(rule) =>
                 {
                     question.widened_to_rule()
+                }
+                (_, Reason::DeniedByRule, _) if self.is_accounts_rule(rule) => {
+                    return Err(Obstacle::BetweenAccounts);
                 }
                 (_, Reason::DeniedByRule, _) => return Err(Obstacle::Denied { rule }),
                 (

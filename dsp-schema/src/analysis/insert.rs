@@ -136,15 +136,17 @@ fn ascii(path: &FilePath) -> String {
     path.to_string().bytes().map(spell).collect()
 }
 
-/// The `<zone>` elements of a file, with their names.
+/// The `<zone>` and `<accounts>` elements of a file, with their names.
 fn zones<'a, 't>(root: Node<'a, 't>) -> impl Iterator<Item = (&'a str, Node<'a, 't>)> {
-    let zones = root
-        .children()
-        .filter(|it| it.has_tag_name((NAMESPACE, "zone")));
+    let zones = root.children().filter(|it| {
+        ["zone", "accounts"]
+            .iter()
+            .any(|name| it.has_tag_name((NAMESPACE, *name)))
+    });
     zones.filter_map(|zone| Some((zone.attribute("name")?.trim(), zone)))
 }
 
-/// The names of the zones that a file of a policy declares with `<zone>`. Only those can have a `<files>`.
+/// The names of the zones that a file of a policy declares with `<zone>` or `<accounts>`. Only those can have a `<files>`.
 pub fn zone_names(text: &str) -> Vec<String> {
     let Ok(document) = roxmltree::Document::parse(text) else {
         return Vec::new();

@@ -6,6 +6,7 @@
 //! **Invariant.** Every answer comes from the engine: the functions that the kernel calls, applied to the compiled
 //! image. This module only chooses the questions to evaluate (`partition`) and describes the results.
 
+mod accounts;
 mod allow;
 mod answer;
 mod associations;
@@ -40,6 +41,7 @@ mod space;
 mod syntax;
 mod workloads;
 
+pub use accounts::AccountsChange;
 pub use answer::{Answer, Case, Finding, Step, Verdict};
 pub use change::{Change, ChangeKind, Setting};
 pub use comparison::{PolicyChange, PolicyDifference};
@@ -47,8 +49,8 @@ pub use compiled::{AnalysisError, Compiled};
 pub use containers::container_changes;
 pub use describe::{Describer, SetSummary, Span};
 pub use files::{
-    FileAnalysis, FileAnswer, FileCase, FileCause, FileChange, FileFinding, FileQuestion,
-    FileSubject, ModeChange,
+    FileAnalysis, FileAnswer, FileCase, FileCause, FileChange, FileFinding, FileOwner,
+    FileQuestion, FileSubject, ModeChange, SHARED_BY_ACCOUNTS,
 };
 pub use grant::{Grant, Obstacle};
 pub use hosts::HostChange;

@@ -118,6 +118,7 @@ impl Compiled {
                 false => about.extend(&addition.about),
             }
         }
+        let about = Vec::from_iter(about.into_iter().map(|it| self.about_classes(it)));
         match self.changes_beyond(&policy, &about) {
             0 => Ok(Proposal {
                 rules,

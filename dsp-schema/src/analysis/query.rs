@@ -28,6 +28,8 @@ pub struct Query {
     pub when: When,
     /// The sets, host and node that the question is limited to.
     pub within: Within,
+    /// If the question names a group, the members that this query is about, such as `web -> db`.
+    pub members: Option<String>,
 }
 
 /// A line of a file of expectations.

@@ -12,6 +12,7 @@ use super::processes::{Job, describe_outcomes, jobs};
 use super::question::Program;
 use super::set::Set;
 use crate::policy::ProcessFilter;
+use dsi_engine::instance::ANY_USER;
 use dsi_engine::workload::file_name;
 use dsi_engine::{Policy, Reason, ScId, SnId};
 use std::borrow::Cow;
@@ -105,7 +106,9 @@ impl<'p> OnNode<'p> {
             let (zone, rule) = selected.unwrap_or((ScId::DEFAULT, 0));
             Finding {
                 step: Step::Workload,
-                reason: match becomes.map_or(selected.is_some(), |asked| asked == zone) {
+                reason: match becomes.map_or(selected.is_some(), |asked| {
+                    [zone, self.policy.class_of(zone)].contains(&asked)
+                }) {
                     true => Reason::None,
                     false => Reason::NoTransition,
                 },
@@ -136,6 +139,14 @@ impl<'p> OnNode<'p> {
                 let all = found.entry(outcome).or_default();
                 all.extend(jobs.iter().map(|job| format!("path {path}, {job}")));
                 all.extend(jobs.is_empty().then(|| format!("path {path}")));
+            }
+        }
+        // No selector names the uids of accounts, so no job stands for them.
+        if whose.user == ANY_USER && found.keys().any(|it| it.rule == 0) {
+            for range in self.policy.meta().accounts().ranges() {
+                let (first, last) = (range.first_user, range.last_user());
+                let users = format!("users {first}-{last}, unless a workload selects them");
+                found.insert(finding(Some((range.class(), range.rule))), vec![users]);
             }
         }
         if found.len() > 1 {

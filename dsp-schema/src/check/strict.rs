@@ -44,12 +44,19 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
     if executed.is_empty() {
         return;
     }
-    let (writers, names) = (Writers::of(policy), policy.names());
+    let own = Vec::from_iter(policy.paths().filter(|(.., it)| it.role == FileRole::Own));
+    let all = Writers::of(policy, |_| true);
+    let without_accounts = Writers::of(policy, |role| role != FileRole::Own);
+    let names = policy.names();
     for (_, zone, ListedPath { path, span, .. }) in executed {
         let mut areas = AREAS
             .iter()
             .filter(|(_, it)| matches!(it, Area::Shared | Area::Engine));
-        let writer = writers.of_path(path);
+        // Below its own path, an account runs only what no other account can write.
+        let is_own = own
+            .iter()
+            .any(|(_, class, it)| *class == zone && path.is_within(it.path.as_bytes()));
+        let writer = if is_own { &without_accounts } else { &all }.of_path(path);
         let Some(by) = writer
             .map(|(by, _)| by)
             .or(areas.any(|(it, _)| path.is_within(it)).then_some(zone))
@@ -102,11 +109,11 @@ struct Writers<'p> {
 }
 
 impl<'p> Writers<'p> {
-    fn of(policy: &'p Policy) -> Self {
+    fn of(policy: &'p Policy, counts: impl Fn(FileRole) -> bool) -> Self {
         let (mut at, mut below) = (HashMap::<_, Vec<_>>::new(), HashMap::new());
         for (_, zone, listed) in policy
             .paths()
-            .filter(|(.., it)| it.role != FileRole::Execute)
+            .filter(|(.., it)| it.role != FileRole::Execute && counts(it.role))
         {
             at.entry(&listed.path).or_default().push((zone, listed));
             for above in listed

@@ -417,10 +417,12 @@ fn unhosted(policy: &Policy, found: &mut Collector) {
             _ => None,
         };
         if let Some(zone) = zone {
-            let message = format!(
-                "the rule has no effect: none of its nodes may host {}",
-                zone_in_words(zone.0)
-            );
+            let names = policy.names();
+            let zone = match names.class(zone.0) {
+                Some(_) => names.spell_context(zone.0),
+                None => zone_in_words(zone.0),
+            };
+            let message = format!("the rule has no effect: none of its nodes may host {zone}");
             let help = "correct the node, or add a <hosting> rule for it";
             found.push(Problem::new("unhosted", message, help).at(rule.span.clone()));
         }

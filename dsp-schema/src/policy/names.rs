@@ -32,6 +32,9 @@ pub struct Names {
     /// The first uid, the first ScID, the size and the rule of each `<accounts>`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     accounts: Vec<[u32; 4]>,
+    /// The members of each group and of each range of zones, as ranges of ScIDs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    groups: BTreeMap<String, Vec<(u32, u32)>>,
     nodes: BTreeMap<u32, String>,
     rules: Vec<RuleName>,
     #[serde(skip)]
@@ -54,12 +57,20 @@ impl Policy {
             comment: rule.comment.clone(),
         });
         let hosts = self.host_rules();
+        let groups = self
+            .groups
+            .iter()
+            .map(|it| (it.name.clone(), it.members.runs().to_vec()));
+        let named_ranges = ranges
+            .iter()
+            .map(|it| (it.name.clone(), vec![(it.scid.0, it.last.0)]));
         Names {
             contexts: single.iter().map(|c| (c.scid.0, c.name.clone())).collect(),
             ranges: ranges.iter().map(|c| (c.scid.0, c.last.0)).collect(),
             accounts: (self.account_ranges())
                 .map(|it| [it.first_user, it.first_zone.0, it.count, it.rule])
                 .collect(),
+            groups: groups.chain(named_ranges).collect(),
             nodes: self
                 .nodes
                 .iter()
@@ -78,15 +89,49 @@ impl Names {
     /// The accounts of the policy.
     pub fn accounts(&self) -> Accounts {
         let ranges = self.accounts.iter();
-        Accounts::new(ranges.map(|&[first_user, first_zone, count, rule]| AccountRange {
-            first_user,
-            first_zone: ScId(first_zone),
-            count,
-            rule,
-        }))
+        Accounts::new(
+            ranges.map(|&[first_user, first_zone, count, rule]| AccountRange {
+                first_user,
+                first_zone: ScId(first_zone),
+                count,
+                rule,
+            }),
+        )
     }
 
-    /// The name of a ScID, of the reserved ones too. A zone of a range has none of its own.
+    /// The range of accounts whose class has this ScID.
+    pub fn class(&self, scid: u32) -> Option<AccountRange> {
+        self.accounts()
+            .ranges()
+            .find(|it| it.class().0 == scid)
+            .copied()
+    }
+
+    /// The name of any zone that has one. An account is called like `customers/2001`.
+    pub fn zone(&self, scid: u32) -> Option<String> {
+        let accounts = self.accounts();
+        let name = self.context(accounts.class_of(ScId(scid)).0)?;
+        Some(match accounts.user_of(ScId(scid)) {
+            Some(user) => format!("{name}/{user}"),
+            None => name.to_owned(),
+        })
+    }
+
+    /// The declared zone, class or account that has this name.
+    pub fn find(&self, name: &str) -> Option<ScId> {
+        let declared = |name| self.contexts().find(|it| it.1 == name).map(|it| it.0);
+        declared(name).map(ScId).or_else(|| {
+            let (class, user) = name.split_once('/')?;
+            self.class(declared(class)?)?.zone_of(user.parse().ok()?)
+        })
+    }
+
+    /// The members of a group or of a range of zones, as ranges of ScIDs. A class is one member.
+    pub fn group(&self, name: &str) -> Option<&[(u32, u32)]> {
+        self.groups.get(name).map(Vec::as_slice)
+    }
+
+    /// The name that rules use for a ScID, a reserved one too. An account, and a zone of a range, has none of its own.
     pub fn context(&self, scid: u32) -> Option<&str> {
         if let Some(name) = self.contexts.get(&scid) {
             return Some(name);
@@ -100,16 +145,15 @@ impl Names {
         }
     }
 
-    /// Whether there is such a ScID: reserved, or declared by itself or in a range.
+    /// Whether there is such a ScID: reserved, an account, or declared by itself or in a range.
     pub fn declares(&self, scid: u32) -> bool {
         let range = self.ranges.range(..=scid).next_back();
-        self.context(scid).is_some() || range.is_some_and(|(_, last)| scid <= *last)
+        self.zone(scid).is_some() || range.is_some_and(|(_, last)| scid <= *last)
     }
 
-    /// How the policy language spells a ScID: by name, or by number if it has none.
+    /// How questions and reports spell a ScID: by name, or by number if it has none.
     pub fn spell_context(&self, scid: u32) -> String {
-        self.context(scid)
-            .map_or_else(|| scid.to_string(), str::to_owned)
+        self.zone(scid).unwrap_or_else(|| scid.to_string())
     }
 
     /// The names that the policy gives to ScIDs.

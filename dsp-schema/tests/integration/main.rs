@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The integration tests of `dsp-schema`, in one binary because linking is slow.
 
+mod accounts;
 mod analysis;
 mod analysis_short_form;
 mod containers;

@@ -24,6 +24,7 @@ use dsp_schema::{
 use self::report::{Decision, End, ProposedRules, Why};
 use crate::{
     event::{
+        account::{RESERVED_PORT, reserving_rule},
         denial::Denial,
         query::{self, Query, asked, is_for_the_rules},
         reasons::meaning,
@@ -66,7 +67,11 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
         "" => node(refusal.node_snid),
         name => name.to_owned(),
     };
-    let meaning = meaning(&refusal);
+    let reserving = |asked: &NamedPolicy| reserving_rule(&refusal, &asked.policy);
+    let meaning = by
+        .or(newest)
+        .and_then(reserving)
+        .map_or_else(|| meaning(&refusal), |_| RESERVED_PORT);
     let is_policy = is_for_the_rules(&refusal);
     let of_protocol = by.or(newest).filter(|_| is_policy);
     let of_protocol =
@@ -74,13 +79,25 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
     let question = asked(&refusal, by.map(|asked| &asked.policy));
     let question = question.filter(|_| is_policy && of_protocol.is_none());
 
-    let (decided_by, remark) = original_decision(&refusal, found, question.as_ref(), of_protocol);
+    // The question about `bind` has no port, so its answer would contradict the event.
+    let original = question
+        .as_ref()
+        .filter(|_| by.and_then(reserving).is_none());
+    let (decided_by, remark) = original_decision(&refusal, found, original, of_protocol);
     let today = When {
         phase: policies.phases.get(&refusal.node_snid).copied(),
         time: Some(policies.now),
         ..When::default()
     };
     let (now, allow, no_rule) = match (newest, &question, &of_protocol) {
+        (Some(newest), ..) if let Some(rule) = reserving(newest) => {
+            let rule = newest.policy.rule_in_words(rule, &newest.name);
+            (
+                None,
+                None,
+                Some(format!("{rule} gives the port to another zone")),
+            )
+        }
         (Some(newest), _, Some(asked)) => {
             let now = protocol::evaluate(newest, asked, &today);
             let is_denied = now.as_ref().is_some_and(|now| !now.allowed);
@@ -221,6 +238,7 @@ fn propose(newest: &NamedPolicy, asked: &Query) -> Result<ProposedRules, String>
             Ok(ProposedRules {
                 policy: newest.name.clone(),
                 zone: None,
+                element: "",
                 rules: proposal.rules,
                 remarks,
                 warning: query::danger(&question).map(str::to_owned),
@@ -234,9 +252,8 @@ fn propose(newest: &NamedPolicy, asked: &Query) -> Result<ProposedRules, String>
 fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -> (End, End) {
     let end = |scid: u32, snid: u32, address: &str, port: u32, of: &'static str| End {
         scid,
-        context: names
-            .and_then(|names| names.context(scid))
-            .map(str::to_owned),
+        context: names.and_then(|names| names.zone(scid)),
+        is_class: names.is_some_and(|names| names.class(scid).is_some()),
         node: (snid != 0).then(|| node(snid)),
         address: (!address.is_empty()).then(|| endpoint(address, port)),
         pid: None,
@@ -263,6 +280,7 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
             "socket" => "sockets of ",
             "process" => "processes of ",
             "transition" if refusal.cause() == Some(Reason::UnverifiedProgram) => "",
+            "transition" if refusal.permission == "set_user" => "",
             _ if refusal.cause() == Some(Reason::UnclassifiedContainer) => {
                 "a container's first program, in "
             }

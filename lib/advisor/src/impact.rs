@@ -205,7 +205,8 @@ impl<'p> ImpactCounter<'p> {
                     }
                 )
             };
-            change.concerns(as_reply.iter().find(is_reply).unwrap_or(question))
+            let question = as_reply.iter().find(is_reply).unwrap_or(question);
+            change.concerns(&self.after.about_classes(*question))
         };
         let changes = self.changes.iter().enumerate();
         let changes = changes

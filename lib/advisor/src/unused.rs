@@ -9,7 +9,7 @@ use std::{
     io::{self, Write},
 };
 
-use dsi_engine::{Condition, image::FileRole};
+use dsi_engine::Condition;
 use dsp_schema::policy::{Body, Policy, Rule};
 use serde::Serialize;
 
@@ -162,7 +162,7 @@ impl<'p> RuleUsage<'p> {
 
     fn unused(&self, rule: &Rule, text: String, since_ms: i64) -> Option<UnusedRule> {
         let id = rule.id;
-        let protects = matches!(&rule.body, Body::Files { paths, .. } if paths.iter().any(|it| it.role == FileRole::Private));
+        let protects = matches!(&rule.body, Body::Files { paths, .. } if paths.iter().any(|it| it.role.closes()));
         let name = self.active.policy.names().rule(id)?;
         let file = name.file.as_ref().map(|file| format!("{file} "));
         let added_ms = self.added_ms.get(&id).copied().unwrap_or(self.oldest_ms);

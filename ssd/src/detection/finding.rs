@@ -62,7 +62,7 @@ impl Finding {
             }
             Subject::Zone(snid, scid) => {
                 (alarm.snid, alarm.scid) = (snid, scid);
-                match names.and_then(|it| it.context(scid)) {
+                match names.and_then(|it| it.zone(scid)) {
                     Some(name) => format!("zone {name} on {}", node(snid)),
                     None => format!("zone {scid} on {}", node(snid)),
                 }

@@ -142,7 +142,7 @@ impl Event {
 struct End<'a> {
     scid: u32,
     snid: u32,
-    zone: Option<&'a str>,
+    zone: Option<String>,
     node: Option<&'a str>,
     address: &'a str,
     port: u32,
@@ -155,7 +155,7 @@ impl<'a> End<'a> {
             scid,
             snid,
             // Name no zone for ScID 0: it usually means that there is no socket or process, rather than the kernel.
-            zone: (names.policy(policy_version).context(scid)).filter(|_| scid != 0),
+            zone: (names.policy(policy_version).zone(scid)).filter(|_| scid != 0),
             node: names.node(snid),
             address: "",
             port: 0,
@@ -194,7 +194,10 @@ impl<'a> End<'a> {
     }
 
     fn describe(&self) -> String {
-        let mut text = (self.zone).map_or_else(|| format!("zone {}", self.scid), str::to_owned);
+        let mut text = self
+            .zone
+            .clone()
+            .unwrap_or_else(|| format!("zone {}", self.scid));
         if let Some(node) = self.node {
             let _ = write!(text, " on {node}");
         }

@@ -105,7 +105,7 @@ pub fn run(arguments: &AuditLevel, profile: &Path, output: &Output) -> Result<()
                 level: Level::of(it.level()),
                 node: Some(it.node).filter(|node| !node.is_empty()),
                 scid,
-                zone: scid.and_then(|scid| names.context(scid)).map(str::to_owned),
+                zone: scid.and_then(|scid| names.zone(scid)),
             }
         };
         Ok(settings.into_iter().map(describe).collect())

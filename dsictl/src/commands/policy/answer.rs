@@ -104,7 +104,7 @@ pub struct CaseReport {
     #[serde(flatten)]
     place: Where,
     findings: Vec<FindingReport>,
-    /// The processes or AF_UNIX sockets that this case of the answer covers; empty for all.
+    /// The processes, AF_UNIX sockets or owners of a file that this case of the answer covers; empty for all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     jobs: Vec<String>,
     /// The source and target of this case, if the answer has several cases.
@@ -115,6 +115,9 @@ pub struct CaseReport {
 /// The answer to one query, case by case.
 #[derive(Serialize)]
 pub struct AnswerReport {
+    /// The members of the question's groups that this answer is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) members: Option<String>,
     pub(super) class: &'static str,
     pub(super) permission: &'static str,
     pub(super) verdict: &'static str,
@@ -154,7 +157,7 @@ impl<'p> Answerer<'p> {
 
     pub fn answer(&self, query: &Query) -> AnswerReport {
         let (asked, when, within) = (self.asked, &query.when, &query.within);
-        match &query.topic {
+        let report = match &query.topic {
             Topic::Access(question) => AnswerReport::within(asked, question, when, within),
             Topic::File(question) => {
                 let files = self.files.get_or_init(|| FileAnalysis::new(&asked.policy));
@@ -175,6 +178,10 @@ impl<'p> Answerer<'p> {
             Topic::Association(question) => {
                 AnswerReport::of_association(asked, question, when, within)
             }
+        };
+        AnswerReport {
+            members: query.members.clone(),
+            ..report
         }
     }
 }
@@ -223,6 +230,7 @@ impl AnswerReport {
             _ => None,
         };
         Self {
+            members: None,
             class,
             permission,
             verdict: answer.verdict().name(),
@@ -276,7 +284,17 @@ impl AnswerReport {
     ) -> Self {
         let answer = files.answer(question, when);
         let words = Describer::of(asked.policy.names());
-        let case = |FileCase { space, finding, .. }: &FileCase| CaseReport {
+        let owner = |is_own: &Option<bool>| {
+            is_own.map(|it| match it {
+                true => "if the account owns the file",
+                false => "if another uid owns it",
+            })
+        };
+        let case = |FileCase {
+                        space,
+                        finding,
+                        is_own,
+                    }: &FileCase| CaseReport {
             allowed: finding.outcome.is_allowed(),
             place: Where::of(&words, space, &answer.asked),
             findings: vec![FindingReport {
@@ -289,9 +307,12 @@ impl AnswerReport {
                 owner: finding.owner.map(|scid| scid.0),
                 text: files.in_words(question, finding, &asked.name),
             }],
-            jobs: Vec::new(),
-            ends: (answer.cases.len() > 1)
-                .then(|| words.when(space, &answer.asked).trim_start().to_owned()),
+            jobs: Vec::from_iter(owner(is_own).map(str::to_owned)),
+            ends: (answer.cases.len() > 1).then(|| {
+                let text = owner(is_own).unwrap_or_default().to_owned()
+                    + &words.when(space, &answer.asked);
+                text.trim_start().to_owned()
+            }),
         };
         let lacks_rule = |case: &FileCase| {
             matches!(
@@ -303,8 +324,11 @@ impl AnswerReport {
             .cases
             .first()
             .filter(|_| answer.cases.iter().all(lacks_rule));
-        let (remedy, warning) = helped.map(|it| question.remedy(it.finding.cause)).unzip();
+        let (remedy, warning) = helped
+            .and_then(|it| files.remedy(question, it.finding.cause))
+            .unzip();
         Self {
+            members: None,
             class: "file",
             permission: question.access.name(),
             verdict: answer.verdict().name(),
@@ -346,6 +370,7 @@ impl AnswerReport {
         let grant =
             grant.filter(|_| within.is_any() && answer.cases.iter().all(|it| !it.is_allowed()));
         Self {
+            members: None,
             class: "protocol",
             permission: name_of(question.protocol).unwrap_or("other"),
             verdict: answer.verdict().name(),

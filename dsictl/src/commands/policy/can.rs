@@ -22,7 +22,7 @@ use crate::{
 /// `dsictl policy can`
 #[derive(Debug, Args)]
 pub struct PolicyCan {
-    /// The subject: ZONE, ZONE@NODE or outside[:ADDRESS]
+    /// The subject: ZONE, ZONE@NODE or outside[:ADDRESS]. A ZONE can be a group, or an account such as customers/2001
     pub subject: String,
     /// The permission: PERMISSION, CLASS:PERMISSION, or an IP protocol such as vrrp or protocol:47
     pub permission: String,
@@ -52,6 +52,9 @@ pub struct PolicyCan {
     /// For `unix_connect` and `unix_send`: the socket's name. For `start`: the program. Default: any
     #[arg(long, value_name = "PATH")]
     pub path: Option<String>,
+    /// For a file below an `own` path: the numeric user ID of its owner. Default: any
+    #[arg(long, value_name = "UID")]
+    pub owner: Option<String>,
     /// Lifecycle phase of the nodes. Default: any
     #[arg(long)]
     pub phase: Option<String>,
@@ -81,10 +84,14 @@ impl Report for Can {
         )?;
         for answer in &self.answers {
             if self.answers.len() > 1 {
+                let members = answer.members.as_ref().map(|it| format!("{it}, "));
                 writeln!(
                     out,
-                    "  {}:{}: {}",
-                    answer.class, answer.permission, answer.verdict
+                    "  {}{}:{}: {}",
+                    members.unwrap_or_default(),
+                    answer.class,
+                    answer.permission,
+                    answer.verdict
                 )?;
                 answer.text(out, "    ")?;
             } else {
@@ -124,6 +131,7 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
         ("cgroup ", &arguments.cgroup),
         ("user ", &arguments.user),
         ("path ", &arguments.path),
+        ("owner ", &arguments.owner),
         ("phase ", &arguments.phase),
         ("at ", &arguments.at),
     ];

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use dsi_advisor::{lockout::Warning, policy::NamedPolicy};
 use dsi_api::v1;
-use dsi_engine::ScId;
+use dsi_engine::{ScId, files::FileMode};
 use dsp_schema::{Defaults, Policy};
 use serde::Serialize;
 
@@ -182,6 +182,27 @@ fn changes(
         let message =
             "a zone reaches a cloud's metadata service only by a rule that names its address";
         add("metadata-service", message, None);
+    }
+    let names = safe.policy.names();
+    let of_users = safe.policy.zones_of_users().into_iter();
+    let of_users = first_few(of_users.map(|it| names.spell_context(it.0)).collect()).join(", ");
+    if !of_users.is_empty() {
+        let message = format!(
+            "a process enters its user's zone when it gives up root, as SSH forwarding, SFTP and a daemon's workers do, and \
+             may go on using the sockets that it had in default; they now need the rules of these zones: {of_users}"
+        );
+        add("users", &message, None);
+    }
+    let confined = model
+        .contexts
+        .iter()
+        .filter(|it| it.last != ScId::DEFAULT && model.file_mode_of(it.scid) != FileMode::Open);
+    let confined = first_few(confined.map(|it| it.name.clone()).collect()).join(", ");
+    if !confined.is_empty() {
+        let message = format!(
+            "these zones follow another zone's symbolic link only to a file that is open to that zone too: {confined}"
+        );
+        add("links", &message, None);
     }
     if new.has_containers() {
         let message = "a container that no zone selects loses the rights of default when it restarts; `dsictl status` \

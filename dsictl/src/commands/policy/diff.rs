@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `dsictl policy diff`: lists every decision in which two policies differ, with the deciding rules.
 
+mod accounts;
 mod compare;
 mod files;
 mod hosts;

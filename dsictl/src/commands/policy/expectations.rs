@@ -62,6 +62,9 @@ impl Report for Tested {
                 outcome.line,
                 escape_unprintable(&outcome.expectation)
             )?;
+            if let Some(members) = &outcome.answer.members {
+                writeln!(out, "  for {members}:")?;
+            }
             if outcome.answer.verdict == Verdict::Depends.name() {
                 writeln!(out, "  it depends:")?;
                 outcome.answer.text(out, "    ")?;

@@ -35,7 +35,7 @@ const PROGRESS: Duration = Duration::from_secs(3);
 /// `dsictl policy exposure`
 #[derive(Debug, Args)]
 pub struct PolicyExposure {
-    /// The zone, by name or ScID
+    /// The zone, account or group, by name or ScID
     zone: String,
     /// Examine only these paths
     #[arg(value_name = "PATH", default_value = "/")]
@@ -144,17 +144,18 @@ fn open(arguments: &PolicyExposure, profile: &Path) -> Result<NamedPolicy, Failu
     }
 }
 
-/// Finds a zone as `policy can` does, with the same message for an unknown one.
-fn zone_of(asked: &NamedPolicy, name: &str) -> Result<ScId, Failure> {
+/// Finds a zone or the members of a group as `policy can` does, with the same message for an unknown name.
+fn zones_of(asked: &NamedPolicy, name: &str) -> Result<Vec<ScId>, Failure> {
     let queries = asked.policy.queries("zone", &format!("{name} file:read /"));
     let queries = queries.map_err(|faults| Failure::Questions(Box::new(faults)))?;
-    match queries.first().map(|it| &it.topic) {
-        Some(Topic::File(question)) => Ok(question.zone),
+    let zones = queries.iter().map(|it| match &it.topic {
+        Topic::File(question) => Ok(question.zone),
         _ => Err(failed(
             "finding the zone",
             io::Error::other("its name is not one word"),
         )),
-    }
+    });
+    zones.collect()
 }
 
 fn failed(action: &'static str, source: io::Error) -> Failure {
@@ -168,7 +169,7 @@ pub fn exposure(
     output: &Output,
 ) -> Result<(), Failure> {
     let asked = open(arguments, profile)?;
-    let (zone, model) = (zone_of(&asked, &arguments.zone)?, asked.policy.model());
+    let zones = zones_of(&asked, &arguments.zone)?;
     let resolve = |path: &PathBuf| {
         let named =
             |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
@@ -189,12 +190,44 @@ pub fn exposure(
             io::ErrorKind::OutOfMemory.into(),
         )
     })?;
+    for zone in &zones {
+        let exposure = examine(&asked, *zone, (&view, &mounts), &tops, output);
+        match zones.len() {
+            1 => output.report(&exposure)?,
+            _ => output.line(&exposure)?,
+        }
+        let files = exposure.files;
+        if files.ends_with("audit") {
+            output.note(&format!(
+                "with files=\"{files}\", the zone can use more than this, which is only logged"
+            ));
+        }
+        if let Some(range) = asked.policy.names().class(zone.0) {
+            let (name, user) = (&exposure.zone, range.first_user);
+            output.note(&format!(
+                "this is what all accounts share; to include what one of them owns, name it, as in {name}/{user}"
+            ));
+        }
+    }
+    note_mode(&asked, output);
+    Ok(())
+}
+
+/// Walks through `tops` for one zone.
+fn examine(
+    asked: &NamedPolicy,
+    zone: ScId,
+    (view, mounts): (&View, &[u8]),
+    tops: &[PathBuf],
+    output: &Output,
+) -> Exposure {
+    let (model, class) = (asked.policy.model(), asked.policy.policy().class_of(zone));
     let moment = Moment {
         phase: Phase::Execution,
         time: time::now(),
     };
     let mut shown: Option<Instant> = None;
-    let found = Walk::new(&view, &mounts, (zone, moment)).run(&tops, |count, path| {
+    let found = Walk::new(view, mounts, (zone, moment)).run(tops, |count, path| {
         if shown.is_none_or(|it| it.elapsed() >= PROGRESS) {
             output.note(&format!(
                 "examining {}, after {count} files",
@@ -206,19 +239,22 @@ pub fn exposure(
     let programs = || {
         model
             .program_paths()
-            .filter(|it| it.1 == zone)
+            .filter(|it| it.1 == class)
             .map(|it| &it.2.path)
     };
-    let listed = model.paths().filter(|it| it.1 == zone).map(|it| &it.2.path);
+    let listed = model
+        .paths()
+        .filter(|it| it.1 == class)
+        .map(|it| &it.2.path);
     let missing = listed
         .chain(programs())
         .filter(|it| matches!(path_of(it.as_bytes()).try_exists(), Ok(false)));
     let files = if zone == ScId::DEFAULT {
         "open"
     } else {
-        model.file_mode_of(zone).name()
+        model.file_mode_of(class).name()
     };
-    output.report(&Exposure {
+    Exposure {
         policy: asked.name.clone(),
         zone: asked.policy.names().spell_context(zone.0),
         scid: zone.0,
@@ -226,12 +262,5 @@ pub fn exposure(
         found,
         programs: programs().map(ToString::to_string).collect(),
         missing: missing.map(ToString::to_string).collect(),
-    })?;
-    if files.ends_with("audit") {
-        output.note(&format!(
-            "with files=\"{files}\", the zone can use more than this, which is only logged"
-        ));
     }
-    note_mode(&asked, output);
-    Ok(())
 }

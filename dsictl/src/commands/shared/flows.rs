@@ -134,7 +134,7 @@ impl NamedFlow {
         let names = cache.policy(flow.policy_version).await?;
         let end = |scid, snid, node: Option<String>| FlowEnd {
             scid,
-            zone: names.context(scid).map(str::to_owned),
+            zone: names.zone(scid),
             snid,
             node: node.or_else(|| names.node(snid).map(str::to_owned)),
         };

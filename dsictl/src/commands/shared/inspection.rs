@@ -6,6 +6,7 @@ use std::path::Path;
 use dsi_advisor::event::process::shown_unit;
 use dsi_api::v1::{self, PolicyBundle};
 use dsi_bundle::policy::MAX_MESSAGE;
+use dsi_engine::ScId;
 use dsi_storage::files;
 use dsp_schema::Names;
 use prost::Message as _;
@@ -32,15 +33,22 @@ pub fn zone_number(names: &Names, zone: &ScidArgument) -> Result<u32, Failure> {
     let problem = match zone {
         ScidArgument::Number(scid) if scid.is_zone() => return Ok(scid.0),
         ScidArgument::Number(scid) => format!("ScID {} is reserved", scid.0),
-        ScidArgument::Name(name) => {
-            let mut known = names.contexts().chain([(2, "default")]);
-            match known.find(|(_, known)| known == name) {
-                Some((scid, _)) => return Ok(scid),
-                None => format!(
-                    "the active policy declares no zone `{name}`; `dsictl policy show` lists its zones"
+        ScidArgument::Name(name) if name == "default" => return Ok(ScId::DEFAULT.0),
+        ScidArgument::Name(name) => match names.find(name) {
+            Some(zone) => match names.class(zone.0) {
+                Some(range) => format!(
+                    "this command takes one account, such as `{name}/{}`",
+                    range.first_user
                 ),
+                None => return Ok(zone.0),
+            },
+            None if names.group(name).is_some() => {
+                format!("this command takes one zone, and `{name}` is a group")
             }
-        }
+            None => format!(
+                "the active policy declares no zone `{name}`; `dsictl policy show` lists its zones"
+            ),
+        },
     };
     let option = "--zone";
     Err(Failure::Filter { option, problem })

@@ -87,10 +87,7 @@ impl Unconfined {
         let mut naming = NameCache::fetch(client.clone()).await?;
         for (node, scan) in scans {
             let names = naming.policy(scan.policy_version).await?;
-            let zone = |scid: u32| {
-                let name = names.context(scid);
-                name.map_or_else(|| format!("ScID {scid}"), str::to_owned)
-            };
+            let zone = |scid: u32| names.zone(scid).unwrap_or_else(|| format!("ScID {scid}"));
             let units = scan.units.iter().map(|unit| Unit {
                 unit: unit.unit.clone(),
                 container: unit.container.as_deref().cloned(),

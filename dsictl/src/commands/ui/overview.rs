@@ -44,6 +44,7 @@ pub async fn overview(
         "mode": status.mode,
         "zones": zones,
         "file_modes": file_modes(cache),
+        "accounts": accounts(cache),
         "map": map,
         "nodes": nodes.map(|node| NodeReport::new(node, active)).collect::<Vec<_>>(),
         "alarms": alarms,
@@ -57,6 +58,18 @@ fn zones(cache: &Policies) -> Value {
     let active = cache.context().newest.iter();
     let zones = active.flat_map(|active| active.policy.names().contexts());
     zones.map(|zone| json!(zone)).collect()
+}
+
+/// The active policy's ranges of accounts. Their classes are among its zones.
+fn accounts(cache: &Policies) -> Value {
+    let active = cache.context().newest.as_ref();
+    let accounts = active
+        .map(|it| it.policy.names().accounts())
+        .unwrap_or_default();
+    let ranges = accounts.ranges().map(|it| {
+        json!({ "class": it.class().0, "scid": it.first_zone.0, "user": it.first_user, "count": it.count })
+    });
+    ranges.collect()
 }
 
 /// The ScIDs of the active policy's zones, each with its value of `files`.

@@ -6,7 +6,8 @@ use crate::analysis::space::{PHASE, TIME};
 use crate::analysis::{AccessRequest, Compiled, Operation, Outcome, Set, Space, Verdict, When};
 use crate::policy::FilePath;
 use dsi_engine::files::{
-    Access, Area, Closure, Creator, FileMode, Listed, Object, Request, Tree, components, is_system,
+    Access, Area, Closure, Creator, FileMode, Listed, Object, Owner, Request, Tree, components,
+    is_system,
 };
 use dsi_engine::image::FileRole;
 use dsi_engine::{Condition, Heap, Moment, Phase, Reason, ScId};
@@ -29,6 +30,19 @@ const IMPLIED: &[&str] = &[
 /// The directories in `/dev` that hold no devices.
 const NOT_DEVICES: &[&str] = &["/dev/hugepages", "/dev/mqueue", "/dev/shm"];
 
+/// Whose a file is. That matters only to accounts, below an `own` path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileOwner {
+    /// The question leaves it open.
+    Any,
+    /// The account that accesses it. For a class, each account accesses its own file.
+    Subject,
+    /// Any other uid.
+    Other,
+    /// This uid. For a class, another account accesses the file.
+    User(u32),
+}
+
 /// May a process of a zone, outside any container, read, write or execute the file at a path?
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileQuestion {
@@ -40,6 +54,8 @@ pub struct FileQuestion {
     pub path: FilePath,
     /// Who has created the file, which matters in a shared place.
     pub creator: Creator,
+    /// The uid that owns the file.
+    pub owner: FileOwner,
     /// Whether the file is closed by its kind, as a device or a swap file is.
     pub closure: Closure,
     /// Whether it is known to be in an account's home directory. Only a node knows that.
@@ -58,6 +74,7 @@ impl FileQuestion {
             access,
             path,
             creator: Creator::Nobody,
+            owner: FileOwner::Any,
             closure: Closure::None,
             is_in_home: false,
             is_restricted: false,
@@ -81,6 +98,14 @@ impl Object for FileQuestion {
 
     fn adopt(&self, _: ScId) -> bool {
         false
+    }
+
+    fn owner(&self, is_listed: bool) -> Owner {
+        match self.owner {
+            FileOwner::User(0) if is_listed && self.access == Access::Read => Owner::Everybody,
+            FileOwner::User(user) => Owner::User(user),
+            _ => Owner::Nobody,
+        }
     }
 
     fn closure(&self) -> Closure {
@@ -127,6 +152,8 @@ pub enum FileCause {
     SharedPlace,
     /// The path is private to another zone.
     Private,
+    /// The path is below an `own` path, and the account's uid does not own the file.
+    OtherOwner,
     /// The path is one of DSI's own.
     Dsi,
     /// The path is a secret of the machine.
@@ -171,9 +198,11 @@ pub struct FileCase {
     pub space: Space,
     /// The result.
     pub finding: FileFinding,
+    /// Whether the case is about the account's own file; `None` if that makes no difference.
+    pub is_own: Option<bool>,
 }
 
-/// The answer, case by case; one case if neither phase nor time matters.
+/// The answer, case by case; one case if neither phase, time nor owner matters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileAnswer {
     /// The phases and times that the question covers.
@@ -225,12 +254,33 @@ impl<'p> FileAnalysis<'p> {
         let conditions = self.conditions(question.zone, &question.path);
         let mut parts = Parts::new(|(), ()| ());
         for (space, moment) in periods(&asked, &conditions) {
-            parts.push(self.finding(question, moment), &space, ());
+            let finding = self.finding(question, moment);
+            // Root stands for all other owners, because every account may list root's `own` path itself.
+            let other = (question.owner == FileOwner::Any
+                && self.policy.is_of_accounts(question.zone))
+            .then(|| FileQuestion {
+                owner: FileOwner::User(0),
+                ..question.clone()
+            })
+            .map(|it| self.finding(&it, moment))
+            .filter(|it| *it != finding);
+            parts.push((finding, other.map(|_| true)), &space, ());
+            if let Some(other) = other {
+                parts.push((other, Some(false)), &space, ());
+            }
         }
         let cases = parts.finish().into_iter();
-        let mut cases =
-            Vec::from_iter(cases.map(|(finding, space, ())| FileCase { space, finding }));
-        cases.sort_by_key(|case| !case.finding.outcome.is_allowed());
+        let mut cases = Vec::from_iter(cases.map(|((finding, is_own), space, ())| FileCase {
+            space,
+            finding,
+            is_own,
+        }));
+        cases.sort_by_key(|case| {
+            (
+                !case.finding.outcome.is_allowed(),
+                case.is_own == Some(false),
+            )
+        });
         FileAnswer { asked, cases }
     }
 
@@ -239,16 +289,31 @@ impl<'p> FileAnalysis<'p> {
         if self.conditional.is_empty() {
             return Vec::new();
         }
+        let class = self.tree.accounts().class_of(zone);
         let above = path.ancestors().filter_map(|it| self.conditional.get(&it));
         above
             .flatten()
-            .filter(|(owner, _, role)| *owner == zone || *role == FileRole::Private)
+            .filter(|(owner, _, role)| *owner == class || role.closes())
             .map(|(_, condition, _)| *condition)
             .collect()
     }
 
-    /// Asks the engine about one moment.
+    /// Replaces the owner of an account's own file by its uid. The first account stands for its class.
+    fn with_uid(&self, question: &FileQuestion) -> Option<FileQuestion> {
+        let range = self.tree.accounts().class_or_range_of(question.zone)?;
+        let user = range.user_of(question.zone).unwrap_or(range.first_user);
+        let zone = range.zone_of(user)?;
+        matches!(question.owner, FileOwner::Any | FileOwner::Subject).then(|| FileQuestion {
+            zone,
+            owner: FileOwner::User(user),
+            ..question.clone()
+        })
+    }
+
+    /// Asks the engine about one moment. If the owner is left open, the file is the account's own.
     pub(super) fn finding(&self, question: &FileQuestion, moment: Moment) -> FileFinding {
+        let with_uid = self.with_uid(question);
+        let question = with_uid.as_ref().unwrap_or(question);
         let at = self.tree.locate(question.path.as_bytes());
         let request = Request::new(question.zone, question.access, moment);
         let (zone, mut result) = (question.zone, self.tree.decide(&request, &at, question));
@@ -300,9 +365,13 @@ impl<'p> FileAnalysis<'p> {
             let mut above = question.path.ancestors();
             question.access == Access::Write && above.any(|it| it.as_bytes().ends_with(b"/.ssh"))
         };
+        let accounts = self.tree.accounts();
+        let is_other_owner =
+            owner == accounts.class_of(question.zone) || accounts.user_of(owner).is_some();
         match reason {
             _ if question.zone == ScId::DEFAULT => FileCause::Exempt,
             Reason::DeniedByRule if rule == 0 => FileCause::Dsi,
+            Reason::DeniedByRule if is_other_owner => FileCause::OtherOwner,
             Reason::DeniedByRule => FileCause::Private,
             Reason::StagedDeny if owner.0 > ScId::DEFAULT.0 => FileCause::Private,
             _ if rule != 0 => FileCause::Listed,

@@ -5,7 +5,7 @@
 //! for all zones if the path is private, or if its writers decide what strict zones run. Zones without a rule for a path are
 //! compared through one zone of each mode.
 
-use super::answer::{FileAnalysis, FileQuestion, always, periods};
+use super::answer::{FileAnalysis, FileOwner, FileQuestion, always, periods};
 use crate::analysis::partition::Parts;
 use crate::analysis::{Compiled, Outcome, PolicyChange, PolicyDifference, Space};
 use crate::policy::FilePath;
@@ -42,6 +42,8 @@ pub enum FileSubject {
 pub struct FileChange {
     /// Whose access changes.
     pub subject: FileSubject,
+    /// Whether the change concerns only the files that each account owns.
+    pub is_own: bool,
     /// The accesses that change.
     pub accesses: Vec<Access>,
     /// The old and the new outcome. `None` if the zone's rules for the paths differ, but not its access to a new file
@@ -84,7 +86,7 @@ fn listings<'p>(
                 .or_insert(rule.id);
         }
     }
-    let is_private = |mark: &&(FileRole, Condition)| mark.0 == FileRole::Private;
+    let is_private = |mark: &&(FileRole, Condition)| mark.0.closes();
     let has_strict_zones = sides.iter().any(|it| it.tree.has_strict_zones());
     for listing in all.values_mut() {
         let is_written = |side: usize| {
@@ -122,7 +124,9 @@ pub(crate) fn compare(before: &Compiled, after: &Compiled, found: &mut PolicyDif
     let with_rules = policies.iter().flat_map(|it| it.model.paths());
     let with_rules: BTreeSet<ScId> = with_rules.map(|(_, zone, _)| zone).collect();
     let mut zones = (ScId::DEFAULT.0 + 1..).map(ScId);
-    let unmentioned = zones.find(|zone| !own.contains(zone) && !with_rules.contains(zone));
+    let is_account = |zone: ScId| policies.iter().any(|it| it.is_of_accounts(zone));
+    let unmentioned =
+        zones.find(|zone| !own.contains(zone) && !with_rules.contains(zone) && !is_account(*zone));
     let mut classes = BTreeMap::<_, Vec<_>>::new();
     for zone in unmentioned.into_iter().chain(own) {
         let [before, after] = comparison.modes(zone);
@@ -187,6 +191,7 @@ impl Comparison<'_> {
             changes.push(FileChange {
                 subject,
                 accesses: Vec::new(),
+                is_own: false,
                 outcomes: None,
                 space: self.whole.clone(),
                 whole: self.whole.clone(),
@@ -230,13 +235,15 @@ impl Comparison<'_> {
         self.steps += periods.len();
         let [old_mode, new_mode] = self.modes(zone);
         let mut alike: BTreeMap<_, Vec<Access>> = BTreeMap::new();
+        let is_class = self.sides.iter().any(|it| it.policy.is_of_accounts(zone));
         let is_strict = old_mode.is_strict() || new_mode.is_strict();
         for access in [Access::Read, Access::Write]
             .into_iter()
             .chain(is_strict.then_some(Access::Execute))
         {
-            let question = |is_restricted| FileQuestion {
+            let question = |is_restricted, owner| FileQuestion {
                 is_restricted,
+                owner,
                 is_library: true,
                 ..FileQuestion::new(zone, access, path.clone())
             };
@@ -248,13 +255,20 @@ impl Comparison<'_> {
                         .map(|it| it.finding(&question, *moment))
                 };
                 // At a system path, a change may concern only the files that every user may read, or only the others.
-                let [was, is] = match ask(question(false)) {
-                    [was, is] if is_strict && was.outcome == is.outcome => ask(question(true)),
+                let [was, is] = match ask(question(false, FileOwner::Other)) {
+                    [was, is] if is_strict && was.outcome == is.outcome => {
+                        ask(question(true, FileOwner::Other))
+                    }
                     findings => findings,
+                };
+                let is_own = is_class && was.outcome == is.outcome;
+                let [was, is] = match is_own {
+                    true => ask(question(false, FileOwner::Subject)),
+                    false => [was, is],
                 };
                 let rules = [was.rule, is.rule];
                 if was.outcome != is.outcome && (rules != [0, 0] || old_mode == new_mode) {
-                    parts.push(([was.outcome, is.outcome], rules), space, ());
+                    parts.push(([was.outcome, is.outcome], rules, is_own), space, ());
                 }
             }
             for (result, space, ()) in parts.finish() {
@@ -262,15 +276,18 @@ impl Comparison<'_> {
             }
         }
         let changes = alike.into_iter();
-        let changes = changes.map(|(((outcomes, rules), space), accesses)| FileChange {
-            subject: subject.clone(),
-            accesses,
-            outcomes: Some(outcomes),
-            space,
-            whole: self.whole.clone(),
-            rules: rules.map(|rule| BTreeSet::from_iter((rule != 0).then_some(rule))),
-            paths: Vec::new(),
-        });
+        let changes = changes.map(
+            |(((outcomes, rules, is_own), space), accesses)| FileChange {
+                subject: subject.clone(),
+                is_own,
+                accesses,
+                outcomes: Some(outcomes),
+                space,
+                whole: self.whole.clone(),
+                rules: rules.map(|rule| BTreeSet::from_iter((rule != 0).then_some(rule))),
+                paths: Vec::new(),
+            },
+        );
         changes.collect()
     }
 }

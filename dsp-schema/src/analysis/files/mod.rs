@@ -8,6 +8,9 @@ mod words;
 
 pub(crate) use answer::always;
 pub(super) use answer::periods;
-pub use answer::{FileAnalysis, FileAnswer, FileCase, FileCause, FileFinding, FileQuestion};
+pub use answer::{
+    FileAnalysis, FileAnswer, FileCase, FileCause, FileFinding, FileOwner, FileQuestion,
+};
 pub(crate) use difference::compare;
 pub use difference::{FileChange, FileSubject, ModeChange};
+pub use words::SHARED_BY_ACCOUNTS;

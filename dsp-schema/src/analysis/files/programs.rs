@@ -33,6 +33,7 @@ fn of_zone(policies: [&Compiled; 2], zone: ScId, lists: &[Listed<'_>; 2]) -> Vec
         _ => Outcome::Denied,
     });
     let change = |outcomes| FileChange {
+        is_own: false,
         subject: FileSubject::Zone(zone),
         accesses: vec![Access::Execute],
         outcomes: Some(outcomes),

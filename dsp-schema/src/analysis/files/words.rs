@@ -7,6 +7,10 @@ use dsi_engine::Reason;
 use dsi_engine::files::{AREAS, Access, Area};
 use dsi_engine::image::FileRole;
 
+/// The warning about a path that accounts would get under `write`.
+pub const SHARED_BY_ACCOUNTS: &str =
+    "all accounts would share it; to give each its own files, list a directory under own";
+
 impl FileQuestion {
     /// The element that allows the access when it is added to the zone.
     pub(crate) fn rule(&self) -> String {
@@ -46,6 +50,26 @@ impl FileQuestion {
 }
 
 impl FileAnalysis<'_> {
+    /// As [`FileQuestion::remedy`], but `None` where the element would open one account's files to all.
+    pub fn remedy(
+        &self,
+        question: &FileQuestion,
+        cause: FileCause,
+    ) -> Option<(String, Option<String>)> {
+        let (rule, warning) = question.remedy(cause);
+        if !self.policy.is_of_accounts(question.zone) {
+            return Some((rule, warning));
+        }
+        let is_in_own = self
+            .tree
+            .is_in_own_path(&self.tree.locate(question.path.as_bytes()));
+        if is_in_own && ![FileCause::Writable, FileCause::NotAProgram].contains(&cause) {
+            return None;
+        }
+        let shared = (question.access == Access::Write).then(|| SHARED_BY_ACCOUNTS.to_owned());
+        Some((rule, warning.or(shared)))
+    }
+
     /// Describes the engine's result. `file` is what the main document is called.
     pub fn in_words(&self, question: &FileQuestion, finding: &FileFinding, file: &str) -> String {
         let words = Describer::of(&self.policy.names);
@@ -81,6 +105,9 @@ impl FileAnalysis<'_> {
                     "the path is private to {}, by {rule}",
                     owner.unwrap_or_default()
                 )
+            }
+            (FileCause::OtherOwner, _) => {
+                format!("an account may use only what its uid owns there, by {rule}")
             }
             (FileCause::Dsi, _) => "the path is one of DSI's own".to_owned(),
             (FileCause::Secret, _) => "the path is a secret of the machine".to_owned(),

@@ -116,7 +116,7 @@ impl<'p> ProtocolAnalysis<'p> {
     ) -> Decision {
         let policy = self.policy.policy().at(at.moment);
         let decision = policy.protocol_packet(zone, at.source_node, protocol, far, opener);
-        match self.with_sctp.get(&zone) {
+        match self.with_sctp.get(&policy.class_of(zone)) {
             Some(&rule) if (protocol, far) == (SCTP, Far::Group) => decision.or(|| Decision {
                 rule,
                 ..Decision::PERMIT
@@ -190,7 +190,8 @@ impl<'p> ProtocolAnalysis<'p> {
 
     /// The addresses, the condition and the nodes of each entry that can decide for a zone and a protocol.
     pub(super) fn limits(&self, zone: ScId, protocol: u8) -> impl Iterator<Item = Limit> {
-        let entries = self.entries.get(&zone).into_iter().flatten();
+        let class = self.policy.policy().class_of(zone);
+        let entries = self.entries.get(&class).into_iter().flatten();
         let entries = entries.filter(move |it| (it.first..=it.last).contains(&protocol.into()));
         entries.map(|it| {
             let policy = self.policy.policy();
@@ -243,6 +244,7 @@ impl<'p> ProtocolAnalysis<'p> {
     /// that have a grant already.
     fn bare_deny(&self, question: &ProtocolQuestion, when: &When) -> Option<u32> {
         let ((zone, _), outside) = (question.zones().next()?, question.outside()?);
+        let class = self.policy.policy().class_of(zone.scid);
         let covers = |near: &Peers, far: &Peers| {
             let overlaps = |it: &(_, _)| {
                 let named = End {
@@ -252,7 +254,7 @@ impl<'p> ProtocolAnalysis<'p> {
                 let both = named.addresses().zip(outside.addresses());
                 both.is_none_or(|(named, asked)| !named.intersection(&asked).is_empty())
             };
-            near.zones.as_ref().is_some_and(|it| it.contains(zone.scid))
+            near.zones.as_ref().is_some_and(|it| it.contains(class))
                 && (far.outside || far.networks.iter().any(overlaps))
         };
         let deny = bare_denies(&self.policy.model).find(|(rule, it)| {

@@ -10,6 +10,11 @@ use dsi_engine::instance::ANY_USER;
 use std::ops::Range;
 use std::slice::Iter;
 
+/// The words that begin a clause.
+pub(super) const KEYWORDS: [&str; 9] = [
+    "port", "from", "becomes", "phase", "at", "unit", "cgroup", "user", "path",
+];
+
 /// The clauses after a question's object.
 #[derive(Default)]
 pub(super) struct Clauses {
@@ -28,9 +33,6 @@ impl Reader<'_> {
         let mut rest = words.iter();
         let mut whole = true;
         while let Some(word) = rest.next() {
-            let known = [
-                "port", "from", "becomes", "phase", "at", "unit", "cgroup", "user", "path",
-            ];
             match word.text.to_ascii_lowercase().as_str() {
                 "phase" => {
                     let Some(phase) = rest.next() else {
@@ -76,8 +78,8 @@ impl Reader<'_> {
                     whole &= self.port_clause(found == "from", word, &mut rest, &end, &mut tail)?
                 }
                 other => {
-                    let problem = match nearest(other, known.into_iter()) {
-                        Some(_) => Problem::bad_word("keyword in a question", other, &known),
+                    let problem = match nearest(other, KEYWORDS.into_iter()) {
+                        Some(_) => Problem::bad_word("keyword in a question", other, &KEYWORDS),
                         None => Problem::stray_part(&shown(other)),
                     };
                     self.fault(problem, word.span.clone());

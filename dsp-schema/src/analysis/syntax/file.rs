@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Reads a question about a file: `ZONE [file:]read|write|execute PATH [phase PHASE] [at TIME]`.
+//! Reads a question about a file: `ZONE [file:]read|write|execute PATH [owner UID] [phase PHASE] [at TIME]`.
 
 use super::tokens::part;
 use super::verb::{Verb, classes_of};
-use crate::analysis::{FileQuestion, When};
+use crate::analysis::{FileOwner, FileQuestion, When};
 use crate::diagnostics::Problem;
 use crate::parse::{Reader, Value};
 use dsi_engine::files::Access;
@@ -42,8 +42,20 @@ impl Reader<'_> {
         let start = permission.text.find(':').map_or(0, |colon| colon + 1);
         let permission = part(permission, start..permission.text.len());
         let name = self.keyword(&permission, "file permission", &ACCESSES.map(Access::name));
-        let (path, when) = (self.file_path(path), self.only_when(rest, end)?);
+        let (mut rest, mut owner) = (rest.to_vec(), FileOwner::Any);
+        if let Some(at) = rest
+            .iter()
+            .position(|it| it.text.eq_ignore_ascii_case("owner"))
+        {
+            let Some(user) = rest.get(at + 1) else {
+                return self.none(Problem::missing_part("owner"), end);
+            };
+            owner = FileOwner::User(self.user(user)?);
+            rest.drain(at..at + 2);
+        }
+        let (path, when) = (self.file_path(path), self.only_when(&rest, end)?);
         let access = ACCESSES.into_iter().find(|it| Some(it.name()) == name)?;
-        Some((FileQuestion::new(subject?.scid, access, path?), when))
+        let question = FileQuestion::new(subject?.scid, access, path?);
+        Some((FileQuestion { owner, ..question }, when))
     }
 }

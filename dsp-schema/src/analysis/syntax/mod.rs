@@ -4,13 +4,14 @@
 //! ```text
 //! [allow|deny] SUBJECT [CLASS:]PERMISSION [OBJECT] [port PORTS] [from port PORTS] [becomes ZONE]
 //!     [unit UNIT | cgroup PATH] [user UID] [path PATH] [phase PHASE] [at TIME]
-//! [allow|deny] SUBJECT [file:]read|write|execute PATH [phase PHASE] [at TIME]
+//! [allow|deny] SUBJECT [file:]read|write|execute PATH [owner UID] [phase PHASE] [at TIME]
 //! [allow|deny] SUBJECT [protocol:]PROTOCOL [OBJECT] [phase PHASE] [at TIME]
 //! [allow|deny] SUBJECT sctp OBJECT [port PORTS] [phase PHASE] [at TIME]
 //! ```
 
 mod clauses;
 mod file;
+mod members;
 mod protocol;
 mod question;
 mod tokens;
@@ -32,16 +33,16 @@ use verb::classes_of;
 use within::take_sets;
 
 impl Compiled {
-    /// Parses a question's text into one query for each permission class that has the named permission. `name` is the
-    /// text's name in error messages.
+    /// Parses a question's text into one query for each member of its groups, and for each permission class that has the
+    /// named permission. `name` is the text's name in error messages.
     pub fn queries(&self, name: &str, text: &str) -> Result<Vec<Query>, Diagnostics> {
         let source = Source::new(name, text);
         let mut reader = Reader::with_names_of(&source, &self.model);
         let end = text.trim_end().len();
-        let found = read_query(&mut reader, self, &mut words(text, 0), end..end);
+        let found = read_members(&mut reader, self, &words(text, 0), end..end);
         let faults = reader.faults;
         match found {
-            Some(found) if faults.is_empty() => Ok(found),
+            Some(found) if faults.is_empty() => Ok(found.concat()),
             _ => Err(Diagnostics::new(source, faults)),
         }
     }
@@ -54,6 +55,28 @@ impl Compiled {
     ) -> Result<Vec<ExpectedAnswer>, Diagnostics> {
         expectations(name, bytes, self)
     }
+}
+
+/// Parses the words of a question once for each member of its groups.
+fn read_members(
+    reader: &mut Reader<'_>,
+    policy: &Compiled,
+    words: &[Value],
+    end: Range<usize>,
+) -> Option<Vec<Vec<Query>>> {
+    let (before, mut all) = (reader.faults.len(), Vec::new());
+    for (mut words, members) in reader.variants(policy, words)? {
+        let mut queries = read_query(reader, policy, &mut words, end.clone())?;
+        // Each further member would repeat the error.
+        if reader.faults.len() > before {
+            return None;
+        }
+        for query in &mut queries {
+            query.members.clone_from(&members);
+        }
+        all.push(queries);
+    }
+    Some(all)
 }
 
 /// Parses the words of a question. `end` is where a missing word is reported.
@@ -90,6 +113,7 @@ fn queries(topics: impl IntoIterator<Item = Topic>, when: &When, within: &Within
         topic,
         when: when.clone(),
         within: within.clone(),
+        members: None,
     };
     topics.into_iter().map(query).collect()
 }
@@ -112,17 +136,19 @@ fn expectations(
     let mut offset = 0;
     for (line, whole) in (1..).zip(text.split('\n')) {
         let said = whole.split('#').next().unwrap_or("");
-        if let [first, question @ ..] = &mut words(said, offset)[..] {
+        if let [first, question @ ..] = &words(said, offset)[..] {
             let end = offset + said.trim_end().len();
             let allowed = reader.keyword(first, "expectation", &["allow", "deny"]);
-            let asked = read_query(&mut reader, policy, question, end..end);
-            match allowed.zip(asked.map(<[Query; 1]>::try_from)) {
-                Some((allowed, Ok([query]))) => found.push(ExpectedAnswer {
-                    line,
-                    text: said.trim().to_owned(),
-                    allowed: allowed == "allow",
-                    query,
-                }),
+            let asked = read_members(&mut reader, policy, question, end..end);
+            match allowed.zip(asked) {
+                Some((allowed, all)) if all.iter().all(|it| it.len() == 1) => {
+                    found.extend(all.into_iter().flatten().map(|query| ExpectedAnswer {
+                        line,
+                        text: said.trim().to_owned(),
+                        allowed: allowed == "allow",
+                        query,
+                    }))
+                }
                 Some(_) => {
                     let Value { text: word, span } = question[1].clone();
                     let classes = classes_of(&word);

@@ -5,7 +5,10 @@ use dsi_engine::{
     Reason, ScId,
     files::{AREAS, Access, Area, Closure, Creator, is_system, is_within},
 };
-use dsp_schema::{analysis::FileQuestion, policy::FilePath};
+use dsp_schema::{
+    analysis::{FileOwner, FileQuestion},
+    policy::FilePath,
+};
 
 use super::{denial::Denial, reasons::Meaning};
 
@@ -14,6 +17,10 @@ const IPC_PATH: &[u8] = b"/dev/shm";
 
 const NEVER: &str =
     "do it in the default zone, for example at installation or in a unit of its own";
+
+/// Why an account gets no rule for a file below an `own` path.
+pub(crate) const OTHER_OWNER: &str = "another uid owns the file or its directory, and a rule would open it to all accounts; if it \
+    should be this account's, change its owner";
 
 /// The permissions that no `<files>` rule grants: name, meaning, and what to do.
 pub const UNGRANTED: [(&str, &str, &str); 9] = [
@@ -59,7 +66,7 @@ pub const UNGRANTED: [(&str, &str, &str); 9] = [
     ),
     (
         "follow",
-        "a confined zone can have made the symbolic link, and it leads out of that zone's paths",
+        "a confined zone can have made the symbolic link, and it leads out of that zone's paths, or to a file that is closed to that zone",
         "use the real path, or list the link's target for that zone; if nobody should have made the link, the zone \
          may be compromised",
     ),
@@ -138,7 +145,11 @@ pub(super) fn meaning(denial: &Denial) -> Option<Meaning> {
     let mut ungranted = UNGRANTED.into_iter().chain([MAIN_PID]).chain(STRICT);
     if let Some((_, says, check)) = ungranted.find(|it| it.0 == denial.permission) {
         let check = Some(check);
-        return (denial.cause() == Some(Reason::NoPermission)).then_some(Meaning { says, check });
+        // A link's maker can also lack access because the file is private.
+        let is_private =
+            denial.permission == "follow" && denial.cause() == Some(Reason::DeniedByRule);
+        return (is_private || denial.cause() == Some(Reason::NoPermission))
+            .then_some(Meaning { says, check });
     }
     let (says, check) = match obstacle(denial)? {
         Obstacle::Dsi => (
@@ -215,6 +226,11 @@ pub(crate) fn question(denial: &Denial) -> Option<FileQuestion> {
         _ => Creator::Nobody,
     };
     (question.closure, question.is_in_home) = (closure(denial), true);
+    // Below an `own` path, any other owner makes the file private.
+    question.owner = match denial.cause() {
+        Some(Reason::DeniedByRule) => FileOwner::Other,
+        _ => FileOwner::Subject,
+    };
     question.is_library = denial.permission == "execute";
     // A strict zone is denied a system file only if not every user may read it.
     question.is_restricted = denial.permission == "read" && is_system(question.path.as_bytes());

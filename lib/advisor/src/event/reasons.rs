@@ -209,6 +209,10 @@ pub fn meaning(refusal: &Denial) -> Meaning {
                  SCTP association must lead to one node; otherwise packets are being injected into the connection",
             ),
         ),
+        Reason::UnsafeExec if refusal.permission == "set_user" => (
+            "the process would enter the zone of the uid that it takes, while a tracer can control it",
+            Some("start it without a debugger, or attach the debugger after it has given up root"),
+        ),
         Reason::UnsafeExec => (
             "the program would enter another zone while its caller can control it: it is traced, shares memory or \
              its working directory, runs under no_new_privs or in its own user namespace, or is a script that an \

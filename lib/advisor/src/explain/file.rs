@@ -7,11 +7,11 @@ use dsi_engine::{
 };
 use dsp_schema::analysis::{FileAnalysis, FileCause, FileFinding, FileQuestion, When};
 
-use super::report::{Decision, ProposedRules};
+use super::report::{Decision, ProposedRules, element};
 use crate::{
     event::{
         denial::Denial,
-        file::{Obstacle, obstacle, question},
+        file::{OTHER_OWNER, Obstacle, obstacle, question},
     },
     policy::NamedPolicy,
 };
@@ -24,7 +24,11 @@ fn best_finding(
 ) -> Option<(FileQuestion, FileFinding)> {
     let (mut question, model) = (question.clone(), asked.policy.model());
     // The event does not say why a file could not be read. For a strict zone, it is hardly ever a swap file.
-    if question.closure == Closure::File && model.file_mode_of(question.zone).is_strict() {
+    if question.closure == Closure::File
+        && model
+            .file_mode_of(asked.policy.policy().class_of(question.zone))
+            .is_strict()
+    {
         question.closure = Closure::None;
     }
     let find = |question: &FileQuestion| {
@@ -89,7 +93,10 @@ fn propose(
     question: &FileQuestion,
     today: &When,
 ) -> Result<ProposedRules, String> {
-    let (names, ScId(zone)) = (newest.policy.names(), question.zone);
+    let (names, ScId(zone)) = (
+        newest.policy.names(),
+        newest.policy.policy().class_of(question.zone),
+    );
     let is_ipc = denial.permission == "ipc";
     let remark = match obstacle(denial) {
         Some(Obstacle::Unowned) => {
@@ -109,10 +116,12 @@ fn propose(
     };
     let analysis = FileAnalysis::new(&newest.policy);
     let found = best_finding((newest, &analysis), question, today);
-    let (rule, warning) = question.remedy(found.map_or(FileCause::NotListed, |(_, it)| it.cause));
+    let cause = found.map_or(FileCause::NotListed, |(_, it)| it.cause);
+    let (rule, warning) = analysis.remedy(question, cause).ok_or(OTHER_OWNER)?;
     Ok(ProposedRules {
         policy: newest.name.clone(),
         zone: Some(names.spell_context(zone)),
+        element: element(names, zone),
         rules: vec![rule],
         remarks: vec![remark],
         warning,
@@ -123,7 +132,7 @@ fn propose(
 pub(super) fn relation(denial: &Denial) -> &'static str {
     match denial.cause() {
         _ if denial.tscid < ScId::DEFAULT.0 => "",
-        _ if denial.permission == "follow" => "writable by ",
+        _ if denial.permission == "follow" => "at or behind a link that is writable by ",
         _ if denial.permission == "main_pid" => "which names a process of ",
         _ if denial.permission == "process" => "about a process of ",
         Some(Reason::NoPermission) => "created by ",

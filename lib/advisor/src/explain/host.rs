@@ -28,6 +28,7 @@ pub(super) fn propose(
     answer.goes_ahead().then(|| ProposedRules {
         policy: newest.name.clone(),
         zone: None,
+        element: "",
         rules: proposal.rules,
         remarks: vec![
             "the rule applies on every node, and covers each address that the name resolves to",

@@ -4,6 +4,7 @@
 use dsi_engine::{Reason, ScId};
 use dsp_schema::analysis::Programs;
 
+use super::report::element;
 use crate::{event::denial::Denial, policy::NamedPolicy};
 
 /// What to do so that `policy` lets the program run; `None` for any other denial.
@@ -21,7 +22,12 @@ pub(super) fn fix(denial: &Denial, policy: Option<&NamedPolicy>) -> Option<Strin
             "{pin} the <zone>; or, if that has programs=\"signed\", {sign}"
         ));
     };
-    let element = format!("<zone name=\"{}\">", policy.names().spell_context(zone.0));
+    let (names, ScId(class)) = (policy.names(), policy.policy().class_of(zone));
+    let element = format!(
+        "<{} name=\"{}\">",
+        element(names, class),
+        names.spell_context(class)
+    );
     Some(match Programs::of(policy.policy().programs(zone)) {
         Programs::Any => format!("{name} does not restrict this zone's programs"),
         Programs::Pinned => format!("{pin} {element}"),

@@ -95,6 +95,7 @@ fn rules(newest: &NamedPolicy, proposal: Proposal, remarks: Vec<&'static str>) -
     ProposedRules {
         policy: newest.name.clone(),
         zone: None,
+        element: "",
         rules: proposal.rules,
         remarks,
         warning: None,

@@ -38,13 +38,16 @@ pub(super) struct End {
     /// The kind of object that has this zone, for the text output.
     #[serde(skip)]
     pub(super) of: &'static str,
+    /// Whether the zone is a class of accounts, whose ScID appears in no document.
+    #[serde(skip)]
+    pub(super) is_class: bool,
 }
 
 impl End {
     fn zone(&self, out: &mut dyn Write) -> io::Result<()> {
         write!(out, "{}", self.of)?;
         match &self.context {
-            Some(name) if self.scid == ScId::OUTSIDE.0 => {
+            Some(name) if self.scid == ScId::OUTSIDE.0 || self.is_class => {
                 write!(out, "{}", escape_unprintable(name))?
             }
             Some(name) => write!(out, "{} (ScID {})", escape_unprintable(name), self.scid)?,
@@ -127,6 +130,9 @@ pub(super) struct ProposedRules {
     /// The zone to add them to, if they are file rules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) zone: Option<String>,
+    /// The name of the element that declares that zone.
+    #[serde(skip)]
+    pub(super) element: &'static str,
     pub(super) rules: Vec<String>,
     /// The assumptions behind the proposed rules, and what else they allow because the policy language cannot be more
     /// specific.
@@ -242,7 +248,7 @@ impl Explanation {
                 _ => ("these rules", "they name"),
             };
             let detail = match &allow.zone {
-                Some(zone) => format!("in <zone name=\"{zone}\">"),
+                Some(zone) => format!("in <{} name=\"{zone}\">", allow.element),
                 None => format!("(verified to change only what {say})"),
             };
             writeln!(
@@ -268,4 +274,9 @@ impl Explanation {
         }
         Ok(())
     }
+}
+
+/// The name of the element that declares a zone or a class of accounts.
+pub(super) fn element(names: &dsp_schema::Names, zone: u32) -> &'static str {
+    names.class(zone).map_or("zone", |_| "accounts")
 }

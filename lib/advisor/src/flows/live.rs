@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use dsi_api::v1;
-use dsi_engine::{Phase, Reason, ScId, SnId, protocols::SCTP, text::escape_unprintable};
+use dsi_engine::{Accounts, Phase, Reason, ScId, SnId, protocols::SCTP, text::escape_unprintable};
 use dsp_schema::{
     Names,
     analysis::{
@@ -25,19 +25,29 @@ const UDP: u8 = 17;
 
 /// The ScIDs that differ between two policies for zones of the same name.
 #[derive(Debug, Default)]
-pub struct Renumbering(BTreeMap<u32, u32>);
+pub struct Renumbering {
+    zones: BTreeMap<u32, u32>,
+    /// The accounts of both policies, which correspond by their uids.
+    accounts: [Accounts; 2],
+}
 
 impl Renumbering {
     /// Maps the ScIDs of one policy to those of another, by zone name.
     pub fn between(from: &Names, to: &Names) -> Self {
+        let accounts = [from, to].map(Names::accounts);
         let to: BTreeMap<&str, u32> = to.contexts().map(|(scid, name)| (name, scid)).collect();
         let pairs = from.contexts();
         let pairs = pairs.filter_map(|(scid, name)| Some((scid, *to.get(name)?)));
-        Self(pairs.filter(|(from, to)| from != to).collect())
+        Self {
+            zones: pairs.filter(|(from, to)| from != to).collect(),
+            accounts,
+        }
     }
 
     fn of(&self, scid: ScId) -> ScId {
-        self.0.get(&scid.0).map_or(scid, |other| ScId(*other))
+        let [from, to] = &self.accounts;
+        let account = from.user_of(scid).and_then(|user| to.zone_of(user));
+        account.unwrap_or_else(|| self.zones.get(&scid.0).map_or(scid, |other| ScId(*other)))
     }
 }
 

@@ -3,11 +3,11 @@
 
 use dsi_engine::{
     Heap, Moment, Phase, Reason, ScId,
-    files::{Access, Area, Closure, Creator, Object, Request, Tree},
+    files::{Access, Area, Closure, Creator, Object, Owner, Request, Tree},
     image::FileRole,
 };
 use dsp_schema::{
-    analysis::{Compiled, FileQuestion},
+    analysis::{Compiled, FileQuestion, SHARED_BY_ACCOUNTS},
     policy::FilePath,
 };
 
@@ -16,7 +16,10 @@ use crate::{
         area, hazard, is_home_directory, is_named_like_a_secret, is_shared, mail_directory,
         own_directory, readable_directory,
     },
-    event::{denial::Denial, file::closure},
+    event::{
+        denial::Denial,
+        file::{OTHER_OWNER, closure},
+    },
     time,
 };
 
@@ -50,7 +53,7 @@ pub(super) struct Grant {
 }
 
 /// A file that only a rule can open. What is implied causes no event.
-struct Foreign(Closure);
+struct Foreign(Closure, Owner);
 
 impl Object for Foreign {
     fn is_implied(&self) -> bool {
@@ -67,6 +70,10 @@ impl Object for Foreign {
 
     fn adopt(&self, _: ScId) -> bool {
         false
+    }
+
+    fn owner(&self, _: bool) -> Owner {
+        self.1
     }
 
     fn closure(&self) -> Closure {
@@ -112,14 +119,21 @@ impl FileAccess {
         })
     }
 
-    /// Whether the engine lets it go ahead without an event.
+    /// Whether the engine lets it go ahead without an event. An account is taken to own the file.
     pub(super) fn is_allowed(&self, tree: &Tree<Heap>) -> bool {
         let question = FileQuestion::new(self.request.zone, self.request.access, self.path.clone());
+        let (zone, owner) = match tree.accounts().class_or_range_of(self.request.zone) {
+            Some(range) => (range.first_zone, Owner::User(range.first_user)),
+            None => (self.request.zone, Owner::Nobody),
+        };
         let decision = tree
             .decide(
-                &self.request,
+                &Request {
+                    zone,
+                    ..self.request
+                },
                 &tree.locate(self.path.as_bytes()),
-                &Foreign(question.closure()),
+                &Foreign(question.closure(), owner),
             )
             .decision;
         decision.permit && !decision.audit
@@ -132,7 +146,12 @@ impl FileAccess {
         policy: &Compiled,
         tree: &Tree<Heap>,
     ) -> Result<Option<Grant>, &'static str> {
-        let (zone, path) = (self.request.zone, &self.path);
+        let (zone, path) = (tree.accounts().class_of(self.request.zone), &self.path);
+        let is_class = policy.is_of_accounts(zone);
+        let is_in_own = tree.is_in_own_path(&tree.locate(path.as_bytes()));
+        if is_class && is_in_own && event.cause() == Some(Reason::DeniedByRule) {
+            return Err(OTHER_OWNER);
+        }
         let (writers, place) = tree.exposure(&tree.locate(path.as_bytes()));
         // A zone may execute whatever it may read, unless a confined zone can write it.
         let role = match self.request.access {
@@ -150,7 +169,8 @@ impl FileAccess {
         // The module follows root's links in listed paths, which the policy does not show.
         let owner_has_private = || {
             event.tscid == ScId::MANAGEMENT.0
-                || listed().any(|it| (it.0.0, it.1) == (event.tscid, FileRole::Private))
+                || listed()
+                    .any(|it| it.0 == tree.accounts().class_of(ScId(event.tscid)) && it.1.closes())
         };
         if event.cause() == Some(Reason::DeniedByRule)
             && covering().next().is_none()
@@ -189,17 +209,23 @@ impl FileAccess {
         let own = covering()
             .filter(|it| it.0 == zone)
             .max_by_key(|it| depth(&it.2));
+        let own_path = own.filter(|it| it.1 == FileRole::Own).map(|it| it.2);
+        // Only `execute` keeps each account to its own files.
+        if is_class && is_in_own && (role != FileRole::Execute || own_path.is_none()) {
+            return Err("it is below an own path, and a rule would open it to all accounts");
+        }
         let writes_above = covering().any(|it| it.0 == zone && it.1 != FileRole::Read);
         let is_read_only = role == FileRole::Write && own.is_some_and(|it| it.1 == FileRole::Read);
         if is_read_only && writes_above {
             return Err("the zone's own rule makes it read-only");
         }
-        let private = covering().filter(|it| it.0 != zone && it.1 == FileRole::Private);
+        let private = covering().filter(|it| it.0 != zone && it.1.closes());
         let private = private.map(|it| it.2).max_by_key(depth);
         let warning = hazard(path, role)
             .or((area(path) == Some(Area::Engine)).then_some(STORAGE))
             .or((role == FileRole::Execute).then_some(WRITABLE))
-            .or(is_home_directory(path).then_some(HOME));
+            .or(is_home_directory(path).then_some(HOME))
+            .or((is_class && role == FileRole::Write).then_some(SHARED_BY_ACCOUNTS));
         // The longest path decides, so a shorter one than the zone has would change nothing.
         let is_usable =
             |it: &FilePath| own.is_none_or(|own| it.is_within(own.2)) && hazard(it, role).is_none();
@@ -208,11 +234,15 @@ impl FileAccess {
                 .any(|it| it.0 != zone && (it.2.is_within(directory) || directory.is_within(it.2)))
         };
         let wider = match (warning, private) {
+            // No rule should name the directory of one account.
+            (Some(WRITABLE), _) if own_path.is_some() => own_path.cloned(),
             // A library that a program unpacks gets a new name at each start.
             (Some(WRITABLE), _) => path
                 .parent()
                 .filter(|it| own.is_some_and(|own| it != own.2) && is_usable(it)),
             (Some(_), _) => None,
+            // One event is no reason to let a zone change the files of all accounts.
+            (None, _) if is_in_own && role == FileRole::Write => None,
             (None, Some(private)) => [Some(private), own.map(|it| it.2)]
                 .into_iter()
                 .flatten()
@@ -267,6 +297,9 @@ fn advice(permission: &str) -> &'static str {
         }
         "program" => {
             "the zone lists its programs; if the service needs this one, add a <program path> for it"
+        }
+        "give" => {
+            "an account cannot give a file to another uid; change the owner from the default zone"
         }
         "main_pid" => "the PID file names a process outside its unit; remove it if it is left over",
         "move" => "a directory above a closed path cannot be renamed; do it from the default zone",

@@ -20,6 +20,7 @@ impl Learner<'_> {
     pub fn take_flows(&mut self, live: &LiveFlows, active: &NamedPolicy, gaps: Gaps) {
         self.account.flow_history = Some(gaps);
         let zones = Renumbering::between(active.policy.names(), self.policy.names());
+        let accounts = self.policy.names().accounts();
         for (recorded, seen) in &live.flows {
             let seen = Occurrences {
                 // A flow that began before the period has a count of 0, but counts as seen once.
@@ -28,7 +29,10 @@ impl Learner<'_> {
                 ..Occurrences::default()
             };
             self.account.events = self.account.events.saturating_add(seen.count);
-            let flow = recorded.renumbered(&zones);
+            let mut flow = recorded.renumbered(&zones);
+            if let Ok(classes) = accounts.classes(flow.source.scid, flow.target.scid) {
+                (flow.source.scid, flow.target.scid) = classes;
+            }
             let event = event_of(&flow);
             let mut questions = flow.questions(self.policy);
             // An access that a temporary rule allows now must not get a permanent rule.

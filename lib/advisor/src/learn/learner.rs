@@ -19,6 +19,7 @@ use super::{
     widening::Widening,
 };
 use crate::event::{
+    account::{RESERVED_PORT, about_classes, reserving_rule},
     denial::Denial,
     query::{
         FIRST_EPHEMERAL, Query, asked, asked_of_packet, danger, in_terms_of, is_answer,
@@ -110,6 +111,11 @@ impl<'p> Learner<'p> {
         if refusal.enforced && !self.enforced {
             self.account.enforced += 1;
             return;
+        }
+        let about_classes = about_classes(refusal, self.policy);
+        let refusal = about_classes.as_ref().unwrap_or(refusal);
+        if reserving_rule(refusal, self.policy).is_some() {
+            return self.leave_out(self.what(refusal), RESERVED_PORT.says.to_owned(), 1);
         }
         if refusal.class == AuditClass::File.name() {
             return match self.files.take(refusal, self.policy) {
@@ -326,7 +332,8 @@ impl<'p> Learner<'p> {
     /// Describes an event's access for the report.
     pub(super) fn what(&self, refusal: &Denial) -> String {
         let words = Describer::of(self.policy.names());
-        let [source, target] = [refusal.sscid, refusal.tscid].map(|scid| words.zone(ScId(scid)));
+        let class = |scid| self.policy.policy().class_of(ScId(scid));
+        let [source, target] = [refusal.sscid, refusal.tscid].map(|scid| words.zone(class(scid)));
         let (permission, path) = (&refusal.permission, &refusal.path);
         escape_unprintable(&match refusal.class.as_str() {
             "system" => format!("{source} {permission}"),

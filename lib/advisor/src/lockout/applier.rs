@@ -137,7 +137,10 @@ impl Applier {
         let change =
             in_force.map(|it| ZoneChange::between(it.policy.model(), asked.policy.model()));
         let fate = change.and_then(|it| Some((it.name(scid), it.fate(scid)?)));
-        let is_relaxed = |it: &NamedPolicy| it.policy.permissive_zones().contains(&self.zone);
+        let is_relaxed = |it: &NamedPolicy| {
+            let class = it.policy.policy().class_of(self.zone);
+            it.policy.permissive_zones().contains(&class)
+        };
         let begins_to_enforce = enforces
             && in_force.is_none_or(|it| it.is_permissive() || is_relaxed(it) && !is_relaxed(asked));
         let strands = "strand the process that applies it";

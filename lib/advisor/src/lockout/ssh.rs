@@ -189,7 +189,31 @@ impl SshSession {
             node: self.node,
             port: self.connection.port,
         };
-        policy.connection(client, service)
+        if !policy
+            .zones_of_users()
+            .contains(&policy.policy().class_of(self.zone))
+        {
+            return policy.connection(client, service);
+        }
+        // The session has entered its user's zone after the login, and goes on using the server's socket.
+        let mut questions = policy.connection(
+            client,
+            Service {
+                zone: ScId::DEFAULT,
+                ..service
+            },
+        );
+        for question in &mut questions {
+            if let Question::Permission {
+                deed: Operation::Socket(_),
+                source,
+                ..
+            } = question
+            {
+                source.scid = self.zone;
+            }
+        }
+        questions
     }
 
     /// For each of the session's queries, the access that a policy denies, if any.

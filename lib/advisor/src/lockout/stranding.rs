@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_engine::image::{
-    ContainerEntry, InstanceEntry, SocketEntry, TransitionEntry, WorkloadEntry,
+    AccountRange, ContainerEntry, InstanceEntry, SocketEntry, TransitionEntry, WorkloadEntry,
 };
 use dsi_engine::{Image, ScId};
 use dsp_schema::{Names, Policy, policy::Body};
@@ -39,28 +39,40 @@ pub struct ZoneChange {
 
 struct Zones {
     names: Names,
-    /// The ScID of each zone, and the first and last of each range.
+    /// The ScID of each zone, the first and last of each range, and those beside a range of accounts.
     ends: Vec<u32>,
     /// The selectors of each zone, as text.
     selectors: BTreeMap<u32, BTreeSet<String>>,
+    /// Each zone with each uid that it selects.
+    users: BTreeSet<(u32, u32)>,
 }
 
 impl Zones {
     fn of(policy: &Policy) -> Self {
         let mut selectors = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut users = BTreeSet::new();
         for rule in &policy.rules {
             let (zone, selector) = match &rule.body {
-                Body::Workload { zone, selector, .. } => (zone, format!("{selector:?}")),
+                Body::Workload { zone, selector, .. } => {
+                    users.insert((zone.0, selector.whose.user));
+                    (zone, format!("{selector:?}"))
+                }
                 Body::Container { zone, selector, .. } => (zone, format!("{selector:?}")),
                 _ => continue,
             };
             selectors.entry(zone.0).or_default().insert(selector);
         }
         let ends = policy.contexts.iter().flat_map(|it| [it.scid.0, it.last.0]);
+        let accounts = policy.accounts();
+        let of_accounts = accounts.ranges().flat_map(|it| {
+            let (first, last) = (it.first_zone.0, it.last_zone().0);
+            [first - 1, first, last, last + 1]
+        });
         Self {
             names: policy.names(),
-            ends: ends.collect(),
+            ends: ends.chain(of_accounts).collect(),
             selectors,
+            users,
         }
     }
 
@@ -83,7 +95,8 @@ impl ZoneChange {
 
     /// Whether any zone of the active policy would strand its processes.
     pub fn strands_any(&self) -> bool {
-        self.old.ends.iter().any(|scid| self.fate(*scid).is_some())
+        let mut ends = self.old.ends.iter().chain(&self.new.ends);
+        ends.any(|scid| self.fate(*scid).is_some())
     }
 
     /// Whether the processes in this ScID would get the rights of another zone.
@@ -95,6 +108,9 @@ impl ZoneChange {
     /// is only renamed stays.
     pub fn fate(&self, scid: u32) -> Option<Fate> {
         let (old, new) = (&self.old, &self.new);
+        if let Some(user) = old.names.accounts().user_of(ScId(scid)) {
+            return self.fate_of_account(scid, user);
+        }
         let (name, new_name) = (old.names.context(scid), new.names.context(scid));
         if !old.names.declares(scid) || (name.is_some() && name == new_name) {
             return None;
@@ -105,10 +121,25 @@ impl ZoneChange {
         if !new.names.declares(scid) {
             return Some(Fate::Removed);
         }
+        if let Some(user) = new.names.accounts().user_of(ScId(scid)) {
+            let is_same_user = old.users.contains(&(scid, user));
+            return (!is_same_user).then(|| Fate::Replaced(new.names.spell_context(scid)));
+        }
         let selectors = old.selectors.get(&scid).zip(new.selectors.get(&scid));
         let is_unrelated = selectors.is_some_and(|(old, new)| old.is_disjoint(new));
         let other = new_name.filter(|name| is_unrelated || old.has(name))?;
         Some(Fate::Replaced(other.to_owned()))
+    }
+
+    /// An account is known by its uid, whatever the name of its class.
+    fn fate_of_account(&self, scid: u32, user: u32) -> Option<Fate> {
+        let Zones { names, users, .. } = &self.new;
+        match names.accounts().zone_of(user) {
+            Some(zone) => (zone.0 != scid).then_some(Fate::Renumbered),
+            None if users.contains(&(scid, user)) => None,
+            None if names.declares(scid) => Some(Fate::Replaced(names.spell_context(scid))),
+            None => Some(Fate::Removed),
+        }
     }
 }
 
@@ -117,7 +148,14 @@ pub fn may_strand(old: &[u8], new: &[u8]) -> bool {
     let (Ok(old), Ok(new)) = (Image::validate(old), Image::validate(new)) else {
         return true;
     };
-    !ways_in(&old).is_subset(&ways_in(&new))
+    let [before, after] = [&old, &new].map(|it| *it.meta().accounts());
+    let is_kept = |range: &AccountRange| {
+        after.ranges().any(|it| {
+            it.zone_of(range.first_user) == Some(range.first_zone)
+                && it.last_user() >= range.last_user()
+        })
+    };
+    !before.ranges().all(is_kept) || !ways_in(&old).is_subset(&ways_in(&new))
 }
 
 /// The ScIDs that a policy provides for processes, each with the selectors that lead into it.

@@ -11,7 +11,7 @@ use dsp_schema::analysis::{
 };
 
 use super::{
-    files, hosts, protocols,
+    accounts, files, hosts, protocols,
     report::{About, ChangeReport, DiffReport, End, Group, Line, Summary, Zones},
     sentences::{Sentence, other, paths, protocol_name, verb, verdict},
 };
@@ -34,7 +34,7 @@ impl Pair<'_> {
     }
 
     pub(super) fn end(&self, scid: ScId) -> End {
-        let name = |asked: &NamedPolicy| asked.policy.names().context(scid.0).map(str::to_owned);
+        let name = |asked: &NamedPolicy| asked.policy.names().zone(scid.0);
         End {
             scid: scid.0,
             name: name(self.after).or_else(|| name(self.before)),
@@ -53,6 +53,15 @@ impl Pair<'_> {
     /// because they may differ between the policies.
     pub(super) fn called(&self, words: &Describer<'_>, what: &ChangeKind) -> [String; 2] {
         let Some(pairs) = what.pairs() else {
+            // A rule with a class at both ends is about one account and itself.
+            if let Some((source, target)) = what.ends()
+                && source == target
+                && [self.before, self.after]
+                    .iter()
+                    .any(|it| it.policy.is_of_accounts(source))
+            {
+                return [words.zone(source), "the same account".to_owned()];
+            }
             let ends = what.ends().map(|(source, target)| [source, target]);
             return ends.map_or_else(Default::default, |ends| ends.map(|scid| words.zone(scid)));
         };
@@ -327,6 +336,7 @@ pub fn compare(pair: &Pair<'_>, found: &PolicyDifference) -> DiffReport {
             PolicyChange::Decision(_) => {}
             PolicyChange::Setting(setting) => report.settings.push(*setting),
             PolicyChange::ZoneMode(zone, mode) => add_zone_mode(pair, words, report, *zone, *mode),
+            PolicyChange::Accounts(change) => accounts::add(pair, report, change),
             PolicyChange::Host(change) => hosts::add(pair, words, report, change),
             PolicyChange::Resolvers(both) => hosts::add_resolvers(pair, report, both.clone()),
             PolicyChange::Protocol(change) => protocols::add(pair, words, report, change),

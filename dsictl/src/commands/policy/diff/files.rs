@@ -93,6 +93,8 @@ pub fn add(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport, chan
             permissions.join(" and "),
             match paths.is_empty() {
                 true => "programs that it does not list".to_owned(),
+                false if change.is_own =>
+                    format!("each account's own files in {}", paths.join(", ")),
                 false => paths.join(", "),
             },
             words.when(&change.space, whole)
@@ -105,6 +107,7 @@ pub fn add(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport, chan
     let about = About::File {
         zone: zone.map(|zone| pair.end(zone)),
         modes,
+        own: change.is_own,
         permissions,
         paths,
         place: Box::new(Where::of(words, &change.space, whole)),

@@ -40,6 +40,15 @@ pub struct Group {
     pub(super) pairs: u128,
 }
 
+/// A range of accounts.
+#[derive(Serialize)]
+pub struct Accounts {
+    /// The first and the last uid.
+    pub(super) users: (u32, u32),
+    /// The first account's ScID.
+    pub(super) scid: u32,
+}
+
 /// What a changed decision is about, such as a permission, a transition or a workload.
 #[derive(Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
@@ -99,6 +108,11 @@ pub enum About {
         /// Whether the program is `pinned` or `unpinned` in the new policy.
         now: &'static str,
     },
+    Accounts {
+        name: String,
+        was: Option<Accounts>,
+        now: Option<Accounts>,
+    },
     ZoneMode {
         zone: End,
         was: &'static str,
@@ -116,6 +130,9 @@ pub enum About {
         /// The modes of those zones; empty for all.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         modes: Vec<&'static str>,
+        /// Whether the change concerns only the files that each account owns.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        own: bool,
         permissions: Vec<&'static str>,
         paths: Vec<String>,
         #[serde(flatten)]

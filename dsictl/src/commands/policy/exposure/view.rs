@@ -14,8 +14,8 @@ use dsi_advisor::file_scan::path_of;
 use dsi_engine::{
     Heap, Moment, Policy, ScId,
     files::{
-        Access, Closure, Component, Creator, Object, PathBuf, Places, Record, Request, Resolver,
-        SCRATCH, Tree, Words, records,
+        Access, Closure, Component, Creator, Object, Owner, PathBuf, Places, Record, Request,
+        Resolver, SCRATCH, Tree, Words, records,
     },
     machine::{is_harmless_device, is_terminal},
 };
@@ -28,6 +28,7 @@ pub struct View {
 }
 
 /// A file, as far as a decision depends on it.
+#[derive(Clone, Copy)]
 pub struct File<'a> {
     pub data: &'a Metadata,
     /// The device of its mount, and its path from the root of its file system.
@@ -35,6 +36,8 @@ pub struct File<'a> {
     /// See [`Object::closed_levels`].
     pub closed_levels: u32,
     pub is_swap: bool,
+    /// Whether the question is about reading it.
+    pub is_read: bool,
 }
 
 impl View {
@@ -64,7 +67,14 @@ impl View {
             .places
             .at_replaced(&self.tree, file.position.0, &mut words);
         let request = Request::new(zone, access, moment);
-        self.tree.decide(&request, &at, file).decision.is_by_right()
+        let file = File {
+            is_read: access == Access::Read,
+            ..*file
+        };
+        self.tree
+            .decide(&request, &at, &file)
+            .decision
+            .is_by_right()
     }
 }
 
@@ -128,6 +138,13 @@ impl Object for File<'_> {
 
     fn adopt(&self, _: ScId) -> bool {
         false
+    }
+
+    fn owner(&self, is_listed: bool) -> Owner {
+        match self.data.uid() {
+            0 if is_listed && self.is_read && self.data.is_dir() => Owner::Everybody,
+            user => Owner::User(user),
+        }
     }
 
     fn closure(&self) -> Closure {

@@ -155,6 +155,7 @@ impl<'a> Walk<'a> {
             position: (here.position.0, &here.position.1),
             closed_levels: here.closed_levels,
             is_swap: self.swap_files.iter().any(|it| it == path),
+            is_read: false,
         };
         if is_wanted
             && !data.is_symlink()
