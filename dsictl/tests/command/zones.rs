@@ -100,6 +100,27 @@ fn says(text: &str, parts: &[&str]) {
 }
 
 #[test]
+fn doctor_names_users_and_cron_jobs_outside_their_zones() {
+    let world = World::start();
+    let colby = world.join("colby", 1, Temper::Willing);
+    report(&world, &colby, (1, 1), |it| {
+        let mut pool = unit(ZoneUnitKind::ForeignUser, "nginx.service", 10);
+        (pool.user, pool.next_scid) = (2001, 102_001);
+        let mut job = unit(ZoneUnitKind::CronJob, "cron.service", 20);
+        (job.user, job.program) = (70, "/etc/cron.d/sql".to_owned());
+        it.units = vec![pool, job];
+    });
+    let accounts = r#"<accounts name="customers" users="2000-9999" ScID="102000"/>"#;
+    apply(&world, &format!("{WEB}{DB}{accounts}"), &[]).ends(0);
+    let parts = [
+        "problem[outside-unit]: node colby: nginx.service (nginx[42]) runs processes of uid 2001 in zone web instead of ",
+        "runs the jobs of uid 70 in /etc/cron.d/sql in default, outside zone db",
+        r#"add <workload unit="cron.service" user="70"/> to the zone"#,
+    ];
+    says(&world.dsictl(&DOCTOR).ends(1).stdout, &parts);
+}
+
+#[test]
 fn apply_status_and_doctor_name_the_findings() {
     let world = World::start();
     let colby = world.join("colby", 1, Temper::Willing);

@@ -110,8 +110,12 @@ impl Selector {
                 && (self.label.is_none() || self.label == label_of(program).map(|it| it.0))
         };
         let in_slice = |slice| is_within(&service.slice, slice);
+        let has_user = |first| {
+            let users = first..=self.last_user.unwrap_or(first);
+            service.user.is_some_and(|it| users.contains(&it))
+        };
         (self.name.is_empty() || self.slice().is_some_and(in_slice))
-            && (self.user.is_none() || self.user == service.user)
+            && self.user.is_none_or(has_user)
             && service.programs.iter().any(is_program)
     }
 }
@@ -385,6 +389,7 @@ mod tests {
             user,
             path: path.to_owned(),
             label: None,
+            last_user: None,
         };
         Vec::from_iter(selected(&[selector].into(), &services)).join(" ")
     }
@@ -429,6 +434,22 @@ mod tests {
     }
 
     #[test]
+    fn accounts_hold_the_services_of_their_users() {
+        let services = [1999, 2000, 9999, 10000].map(|user| {
+            Service::parse(&format!(
+                "Id=u{user}.service\nUser={user}\nExecStart={{ path=/bin/a ; }}"
+            ))
+        });
+        let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+            <accounts name="customers" users="2000-9999" ScID="102000"/></DSP>"#;
+        let document = dsp_schema::Policy::parse("policy.xml", source.as_bytes()).unwrap();
+        let compiled = dsp_schema::analysis::Compiled::of(document).unwrap();
+        let selectors = Selector::all(&Image::validate(compiled.image()).unwrap());
+        let held = Vec::from_iter(selected(&selectors, &services));
+        assert_eq!(held, ["u2000.service", "u9999.service"]);
+    }
+
+    #[test]
     fn without_systemctl_the_unit_files_show_which_services_to_hold() {
         let root = crate::system::units::files::machine(&[
             ("web.service", "User=33\nExecStart=/opt/web"),
@@ -443,6 +464,7 @@ mod tests {
                 user,
                 path: path.to_owned(),
                 label: None,
+                last_user: None,
             };
             Vec::from_iter(selected(&[selector].into(), &services)).join(" ")
         };

@@ -20,6 +20,9 @@ pub struct Selector {
     /// Unit, template or cgroup; empty for any.
     pub(crate) name: String,
     pub(crate) user: Option<u32>,
+    /// For `<accounts>`, the end of the range that begins with `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_user: Option<u32>,
     /// Path of the program; empty for any.
     pub(crate) path: String,
     /// File label of the program.
@@ -32,6 +35,7 @@ impl Selector {
         let new = |name: &[u8], user: u32, path: &[u8], label: Option<ScId>| Self {
             name: String::from_utf8_lossy(name).into_owned(),
             user: (user != ANY_USER).then_some(user),
+            last_user: None,
             path: String::from_utf8_lossy(path).into_owned(),
             label: label.map(|label| label.0),
         };
@@ -49,6 +53,10 @@ impl Selector {
             .filter(|it| it.parent == ScId::DEFAULT && is_zone(it.new))
             .map(|it| new(image.name(&it), it.user, b"", Some(it.binary)));
         let mut all: BTreeSet<_> = workloads.chain(plain).chain(conditional).collect();
+        all.extend(image.meta().accounts().ranges().map(|it| Self {
+            last_user: Some(it.last_user()),
+            ..new(b"", it.first_user, b"", None)
+        }));
         if image.meta().has_containers() {
             let units = ENGINE_UNITS.map(|unit| new(unit.as_bytes(), ANY_USER, b"", None));
             let paths = ["/usr/bin", "/usr/local/bin"]

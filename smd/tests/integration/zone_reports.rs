@@ -16,7 +16,7 @@ use crate::zones::{reported, start, started, zone_of};
 const WEB: &str = r#"<zone name="web" ScID="10"><workload unit="nginx.service"/></zone>"#;
 const DB: &str = r#"<zone name="db" ScID="20"><workload unit="sql.service"/></zone>"#;
 
-fn policy(cluster: &Cluster, version: u64, zones: &str) -> PolicyBundle {
+pub fn policy(cluster: &Cluster, version: u64, zones: &str) -> PolicyBundle {
     let source = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">{zones}</DSP>"#);
     bundle(&cluster.signer, cluster.uuid(), version, &source)
 }
@@ -26,7 +26,7 @@ fn in_zone(zone: u32) -> impl FnOnce(&mut FakeProcess) {
 }
 
 /// Gives a node these unit files, for as long as the result lives.
-fn install(node: &Node, units: &[(&str, &str)]) -> tempfile::TempDir {
+pub fn install(node: &Node, units: &[(&str, &str)]) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     let directory = root.path().join("etc/systemd/system");
     fs::create_dir_all(&directory).unwrap();
@@ -37,7 +37,7 @@ fn install(node: &Node, units: &[(&str, &str)]) -> tempfile::TempDir {
     root
 }
 
-async fn findings(
+pub async fn findings(
     cluster: &Cluster,
     version: u64,
     holds: impl Fn(&v1::ZoneFindings) -> bool,
@@ -59,7 +59,7 @@ async fn findings(
 }
 
 /// Waits until munster reports lasting findings for exactly these processes under a policy.
-async fn lasting(cluster: &Cluster, version: u64, pids: &[u32]) -> v1::ZoneReport {
+pub async fn lasting(cluster: &Cluster, version: u64, pids: &[u32]) -> v1::ZoneReport {
     let is_expected = |report: &v1::ZoneReport| {
         let mut found: Vec<_> = report.units.iter().map(|it| it.pid).collect();
         found.sort_unstable();

@@ -33,6 +33,22 @@ pub fn finding(found: &Lasting, names: Option<&Names>) -> Option<Finding> {
                 format!("does not confine {program}, which runs outside {home}: {who}"),
             )
         }
+        ZoneUnitKind::ForeignUser => {
+            let user = found.units.first()?.user;
+            (
+                OUTSIDE_UNIT,
+                Severity::High,
+                format!("runs processes of uid {user}, which belongs in another zone: {who}"),
+            )
+        }
+        ZoneUnitKind::CronJob => {
+            let crontab = &found.units.first()?.program;
+            (
+                OUTSIDE_UNIT,
+                Severity::High,
+                format!("does not confine its user's jobs in {crontab}, which run in default"),
+            )
+        }
         _ => return None,
     };
     Some(Finding {

@@ -200,7 +200,7 @@ pub async fn on_nodes(
     Ok(found)
 }
 
-/// The stranded processes, and the daemons outside their units, in the order of their nodes' names.
+/// The stranded processes, and the daemons, users and cron jobs outside their zones, in the order of their nodes' names.
 async fn misplaced(
     client: &Client,
     reports: &v1::ZoneFindings,
@@ -268,6 +268,36 @@ fn describe(node: &str, unit: &v1::ZoneUnit, names: &Names) -> Option<ZoneFindin
                 format!("{who} runs {program} in default, outside {home} of zone {zone}"),
                 format!(
                     "stop it and start the unit, or add <workload path={program:?} user=\"0\"/> to the zone"
+                ),
+            )
+        }
+        ZoneUnitKind::ForeignUser => {
+            let [zone, own] = [unit.scid, unit.next_scid].map(|it| names.spell_context(it));
+            let user = unit.user;
+            let mut fix = "no process leaves its zone, so start the user's processes from default, such as in a unit with User=".to_owned();
+            if unit.unit.ends_with(".service") {
+                fix += &format!(
+                    "; if it is intended, add <workload unit={:?} user=\"{user}\"/> to the zone",
+                    unit.unit
+                );
+            }
+            (
+                "outside-unit",
+                format!("{who} runs processes of uid {user} in zone {zone} instead of {own}"),
+                fix,
+            )
+        }
+        ZoneUnitKind::CronJob => {
+            let (crontab, user) = (&unit.program, unit.user);
+            let zone = names.spell_context(unit.scid);
+            (
+                "outside-unit",
+                format!(
+                    "{who} runs the jobs of uid {user} in {crontab} in default, outside zone {zone}"
+                ),
+                format!(
+                    "add <workload unit={:?} user=\"{user}\"/> to the zone, or remove the jobs",
+                    unit.unit
                 ),
             )
         }

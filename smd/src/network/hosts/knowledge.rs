@@ -12,7 +12,7 @@ use dsi_engine::{Policy, ScId};
 
 use crate::network::hosts::answer::Answer;
 use crate::network::hosts::is_within;
-use crate::network::hosts::resolvers::{Origin, Resolvers, lists_zone};
+use crate::network::hosts::resolvers::{Origin, Resolvers};
 use crate::network::hosts::rules::Rules;
 use crate::network::hosts::table::{LIFETIME, Match, Table};
 use crate::runtime::metrics::hosts::HostMetrics;
@@ -114,7 +114,9 @@ impl Knowledge {
                 let opened = rules.opened(&it.name, *audience, it.origin);
                 if seen + LIFETIME <= now
                     || opened.is_empty()
-                    || !self.resolvers.trusts(&rules.resolvers, it.origin, now)
+                    || !self
+                        .resolvers
+                        .trusts(&rules.resolvers, rules.as_listed(it.origin), now)
                 {
                     continue;
                 }
@@ -155,7 +157,9 @@ impl Knowledge {
         let (mut audience, mut result) = (receiver, "unmatched");
         let mut is_trusted = false;
         for rules in self.active.iter().chain(&self.next) {
-            is_trusted = self.resolvers.trusts(&rules.resolvers, origin, now);
+            is_trusted = self
+                .resolvers
+                .trusts(&rules.resolvers, rules.as_listed(origin), now);
             // A cache such as nscd passes the machine's answers on to any zone, without a packet.
             let is_for_all = |zone: &u32| {
                 is_trusted
@@ -166,7 +170,7 @@ impl Knowledge {
                             ..
                         }
                     )
-                    && (*zone == ScId::DEFAULT.0 || lists_zone(&rules.resolvers, *zone))
+                    && (*zone == ScId::DEFAULT.0 || rules.is_resolver(*zone))
             };
             audience = receiver.filter(|zone| !is_for_all(zone));
             for (zone, pattern) in rules.opened(&answer.name, audience, origin) {
@@ -212,6 +216,19 @@ impl Knowledge {
         }
     }
 
+    /// Gives an account what the answers for all zones have opened at an address. They are stored once, for its class, so
+    /// that the table does not grow with the range of uids.
+    pub(super) fn inherit(&mut self, zone: u32, address: IpAddr) {
+        let address = Address::of(address);
+        let classes = self.rules().map(|it| it.class_of(zone));
+        let shared = classes.filter(|class| *class != zone);
+        let matches = shared.flat_map(|class| self.table.matches(class, address));
+        for it in Vec::from_iter(matches.copied()) {
+            let evicted = self.table.add(zone, address, it);
+            self.metrics.evicted.inc_by(evicted);
+        }
+    }
+
     /// The remembered names, for the manager's next run.
     pub(super) fn export(&mut self) -> serde_json::Result<Vec<u8>> {
         self.has_news = false;
@@ -241,7 +258,7 @@ impl Knowledge {
     /// Whether an answer for this name to this zone could open an address.
     pub(super) fn is_wanted(&self, name: &str, receiver: u32) -> bool {
         self.rules().any(|rules| {
-            let is_for_all = receiver == ScId::DEFAULT.0 || lists_zone(&rules.resolvers, receiver);
+            let is_for_all = receiver == ScId::DEFAULT.0 || rules.is_resolver(receiver);
             let zone = (!is_for_all).then_some(receiver);
             !rules.matching(name, zone).is_empty()
         })

@@ -4,13 +4,13 @@ use std::collections::{BTreeSet, HashMap};
 
 use dsi_engine::host::HostId;
 use dsi_engine::image::Resolver;
-use dsi_engine::{Policy, ScId};
+use dsi_engine::{Accounts, Policy, ScId};
 
-use crate::network::hosts::resolvers::Origin;
+use crate::network::hosts::resolvers::{Origin, lists_zone};
 
 #[derive(Clone, Default)]
 pub(super) struct Rules {
-    /// The zones that have each pattern, with its id there.
+    /// The zones that have each pattern, with its id there. Accounts appear as their class, here and in the next two.
     patterns: HashMap<String, BTreeSet<(u32, HostId)>>,
     /// The names without a wildcard of each zone.
     exact: HashMap<u32, BTreeSet<String>>,
@@ -18,6 +18,7 @@ pub(super) struct Rules {
     pub(super) resolvers: Vec<Resolver>,
     /// Whether the module copies replies under this policy.
     pub(super) watches: bool,
+    accounts: Accounts,
 }
 
 impl Rules {
@@ -25,6 +26,7 @@ impl Rules {
         let mut rules = Self {
             resolvers: policy.resolvers().collect(),
             watches: policy.meta().watches_dns(),
+            accounts: *policy.meta().accounts(),
             ..Self::default()
         };
         for grant in policy.host_grants() {
@@ -39,9 +41,26 @@ impl Rules {
         rules
     }
 
-    /// The patterns that match a name, of one zone or of all.
+    /// The ScID under which the rules name a zone.
+    pub(super) fn class_of(&self, zone: u32) -> u32 {
+        self.accounts.class_of(ScId(zone)).0
+    }
+
+    /// An origin as `resolvers` names it.
+    pub(super) fn as_listed(&self, mut origin: Origin) -> Origin {
+        let (Origin::Server { zone, .. } | Origin::Machine(zone)) = &mut origin;
+        *zone = self.class_of(*zone);
+        origin
+    }
+
+    pub(super) fn is_resolver(&self, zone: u32) -> bool {
+        lists_zone(&self.resolvers, self.class_of(zone))
+    }
+
+    /// The patterns that match a name, of one zone or of all. Among all, a class stands for its accounts.
     pub(super) fn matching(&self, name: &str, zone: Option<u32>) -> Vec<(u32, HostId)> {
-        let zones = (zone.unwrap_or(0), HostId::NONE)..=(zone.unwrap_or(u32::MAX), HostId::ANY);
+        let class = zone.map(|it| self.class_of(it));
+        let zones = (class.unwrap_or(0), HostId::NONE)..=(class.unwrap_or(u32::MAX), HostId::ANY);
         let wildcards = name
             .match_indices('.')
             .map(|(at, _)| format!("*{}", &name[at..]));
@@ -49,7 +68,7 @@ impl Rules {
         let found = patterns.filter_map(|it| self.patterns.get(&it));
         found
             .flat_map(|it| it.range(zones.clone()))
-            .copied()
+            .map(|(found, pattern)| (zone.unwrap_or(*found), *pattern))
             .collect()
     }
 
@@ -61,7 +80,8 @@ impl Rules {
         origin: Origin,
     ) -> Vec<(u32, HostId)> {
         let mut found = self.matching(name, zone);
-        found.retain(|(zone, _)| *zone != origin.zone() || *zone == ScId::DEFAULT.0);
+        let own = self.class_of(origin.zone());
+        found.retain(|(zone, _)| self.class_of(*zone) != own || *zone == ScId::DEFAULT.0);
         found
     }
 
@@ -88,7 +108,7 @@ impl Rules {
 
     pub(super) fn exact_names(&self, zone: u32) -> impl Iterator<Item = &str> {
         self.exact
-            .get(&zone)
+            .get(&self.class_of(zone))
             .into_iter()
             .flatten()
             .map(String::as_str)

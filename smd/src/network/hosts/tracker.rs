@@ -206,8 +206,10 @@ impl Tracker {
         for answer in self.lookups.answers() {
             self.knowledge.take(&answer, OWN_LOOKUP, None, now);
         }
+        self.inherit(&asked);
         if asked.iter().any(|(_, it)| !self.knows(it)) {
             self.wait_for_resolved();
+            self.inherit(&asked);
         }
         for (id, waiter) in asked {
             if !self.knows(&waiter) {
@@ -222,6 +224,13 @@ impl Tracker {
         }
         let addresses = self.knowledge.table.len();
         self.metrics.addresses.set(addresses as i64);
+    }
+
+    /// Applies the answers for all zones to the accounts that wait, or are about to.
+    fn inherit(&mut self, asked: &[(u64, Waiter)]) {
+        for it in self.waiters.values().chain(asked.iter().map(|(_, it)| it)) {
+            self.knowledge.inherit(it.zone, it.address);
+        }
     }
 
     fn knows(&self, waiter: &Waiter) -> bool {

@@ -80,10 +80,10 @@ pub(super) struct Unit<'p> {
 }
 
 impl<'a> Selectors<'a> {
-    /// Whether a policy has any workload or transition.
+    /// Whether a policy has any workload, account or transition.
     pub(crate) fn exist_in(image: &Image<'_>) -> bool {
         image.meta().has_containers()
-            || image.entries::<WorkloadEntry>().next().is_some()
+            || image.meta().has_workloads()
             || image.entries::<TransitionEntry>().next().is_some()
             || image.entries::<InstanceEntry>().next().is_some()
     }
@@ -261,8 +261,8 @@ impl<'a> Selectors<'a> {
     }
 
     /// Whether a chain of transitions leads from one zone to another.
-    fn leads(&self, from: ScId, to: ScId) -> bool {
-        let (mut reached, mut open) = (BTreeSet::new(), vec![from]);
+    pub(crate) fn leads(&self, from: ScId, to: ScId) -> bool {
+        let (mut reached, mut open) = (BTreeSet::new(), vec![self.policy.class_of(from)]);
         while let Some(zone) = open.pop() {
             let next = self
                 .transitions

@@ -22,6 +22,7 @@ use crate::zones::scan::survey::Pass;
 pub(super) fn unnamed(image: &Image<'_>, mut zones: BTreeSet<ScId>) -> BTreeSet<ScId> {
     zones.retain(|zone| *zone != ScId::DEFAULT && !zone.is_exempt());
     zones.retain(|zone| image.meta().unselected_zone() != Some(*zone));
+    zones.retain(|zone| image.meta().accounts().range_of(*zone).is_none());
     let mut named = (image.entries::<WorkloadEntry>().map(|it| [it.zone; 2]))
         .chain(image.entries::<ContainerEntry>().map(|it| [it.zone; 2]))
         .chain(

@@ -15,6 +15,7 @@ use crate::zones::scan::plan::Selectors;
 use crate::zones::scan::process::{Process, Processes};
 use crate::zones::scan::restarts::Restarts;
 use crate::zones::scan::stranded;
+use crate::zones::scan::users::Users;
 use crate::zones::scan::worker::{OpenProcesses, ScanTarget};
 use crate::zones::scan::workloads::Inventory;
 
@@ -23,9 +24,9 @@ use crate::zones::scan::workloads::Inventory;
 const LASTING: u32 = 2;
 
 /// Identifies a process, even if its PID is reused.
-type ProcessKey = (u32, u64);
+pub(super) type ProcessKey = (u32, u64);
 
-fn key(process: &Process) -> ProcessKey {
+pub(super) fn key(process: &Process) -> ProcessKey {
     (process.pid, process.started)
 }
 
@@ -39,6 +40,7 @@ pub(super) struct Pass<'a> {
     pub(crate) selected: &'a HashMap<u32, ScId>,
     /// By PID, the zones of the processes that were not moved, and that a restart would put there.
     pub(crate) awaiting_restart: &'a HashMap<u32, ScId>,
+    pub(crate) selectors: &'a Selectors<'a>,
     pub(crate) unit_files: &'a UnitFiles,
     pub(crate) system: &'a dyn Processes,
 }
@@ -46,13 +48,14 @@ pub(super) struct Pass<'a> {
 /// What the zone reports remember from scan to scan.
 #[derive(Default)]
 pub(super) struct Survey {
-    /// The policy version to which the next four fields belong.
+    /// The policy version to which the next five fields belong.
     version: u64,
     restarts: Restarts,
     ordered: BTreeSet<String>,
     /// The workloads that have selected something. A transient unit or a container leaves no trace when it ends.
     selecting: BTreeSet<u32>,
     has_scanned: bool,
+    users: Users,
     daemons: Daemons,
     /// When each reported process was first found, and whether it has been logged.
     found: HashMap<ProcessKey, (Instant, bool)>,
@@ -68,6 +71,7 @@ impl Survey {
             (self.restarts, self.has_scanned) = (Restarts::default(), false);
             self.ordered.clear();
             self.selecting.clear();
+            self.users = Users::default();
         }
         self.restarts.collect();
     }
@@ -142,6 +146,7 @@ impl Survey {
         }
         let daemons = &mut self.daemons;
         found.extend(daemons.outside(&image, units, pass.processes, pass.next, pass.system));
+        found.extend(self.users.outside(&image, pass));
 
         let mut report = self.empty_report();
         report.units = self.listed(found, poll * LASTING);
@@ -225,6 +230,21 @@ impl Survey {
                 _ if is_logged == was_logged => {}
                 ZoneUnitKind::OutsideUnit => {
                     tracing::warn!(who, zone = scid, "a zone's daemon runs outside its unit");
+                }
+                ZoneUnitKind::ForeignUser => {
+                    tracing::warn!(
+                        who,
+                        scid,
+                        user = unit.user,
+                        "a user's process runs in another zone"
+                    );
+                }
+                ZoneUnitKind::CronJob => {
+                    tracing::warn!(
+                        crontab = unit.program,
+                        zone = scid,
+                        "a zone's cron job runs in default"
+                    );
                 }
                 ZoneUnitKind::Stranded => {
                     tracing::warn!(who, scid, "no rule names the ScID of a process");

@@ -273,6 +273,7 @@ impl Worker {
                     next: &next,
                     selected: &placement.zones,
                     awaiting_restart: &awaiting_restart,
+                    selectors: &selectors,
                     unit_files: &unit_files,
                     system: system.as_ref(),
                 };

@@ -264,3 +264,52 @@ fn a_new_manager_has_the_names_and_their_lifetimes() {
     node.knowledge.table.expire(answered + LIFETIME);
     assert!(node.zones().is_empty());
 }
+
+const ACCOUNTS: &str = "<accounts name='customers' users='2000-9999' ScID='102000'/>\
+    <allow from='customers' to='outside' names='*.allowed.test exact.test' tcp='443'/>";
+const ANNA: u32 = 102_001;
+const BOB: u32 = 102_002;
+
+impl Node {
+    /// Whether a zone may use the last address, once the module has asked about it.
+    fn opens(&mut self, zone: u32) -> bool {
+        let address = [198, 51, 100, self.last].into();
+        self.knowledge.inherit(zone, address);
+        !self
+            .knowledge
+            .table
+            .matches(zone, Address::of(address))
+            .is_empty()
+    }
+}
+
+#[test]
+fn an_accounts_answer_is_its_own_and_the_machines_counts_for_each_account() {
+    let mut node = Node::new("", ACCOUNTS);
+    node.answer("a.allowed.test", upstream(), Some(ANNA));
+    assert_eq!([ANNA, BOB].map(|it| node.opens(it)), [true, false]);
+    node.answer("other.test", Origin::Machine(DEFAULT), None);
+    assert!(!node.opens(ANNA));
+
+    node.answer("a.allowed.test", Origin::Machine(DEFAULT), None);
+    assert_eq!(node.knowledge.table.len(), 2);
+    let opened = [ANNA, BOB, APP, 110_000].map(|it| node.opens(it));
+    assert_eq!(opened, [true, true, false, false]);
+    let unknown = ip("198.51.100.200");
+    assert_eq!(
+        node.knowledge.candidates(BOB, unknown, node.now),
+        ["exact.test"]
+    );
+}
+
+#[test]
+fn an_account_is_a_resolver_only_if_listed_and_never_for_accounts() {
+    for (resolvers, expected) in [("customers", vec![APP]), ("dns", vec![])] {
+        let settings = format!("resolvers='{resolvers}'");
+        let mut node = Node::new(&settings, &format!("{ACCOUNTS}{RULE}"));
+        let origin = server(ANNA, NODE, "192.0.2.7", false);
+        assert_eq!(node.answer("exact.test", origin, Some(APP)), expected);
+        node.answer("exact.test", origin, Some(DEFAULT));
+        assert!(!node.opens(ANNA));
+    }
+}
