@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `dsictl doctor`: checks this machine and the cluster, and names each problem with its fix. It changes nothing.
 
+mod accounts;
 mod cluster;
 mod expiry;
 mod findings;

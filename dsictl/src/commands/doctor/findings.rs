@@ -96,6 +96,12 @@ impl Findings {
         subject.add(severity, it.code, format!("it {}", it.message), &it.fix);
     }
 
+    /// Adds the results of a check that has run on another thread.
+    pub fn append(&mut self, other: Self) {
+        self.skipped.extend(other.skipped);
+        self.findings.extend(other.findings);
+    }
+
     pub fn skip(&mut self, scope: &'static str, reason: impl ToString) {
         let reason = reason.to_string();
         self.skipped.push(Skipped { scope, reason });

@@ -66,6 +66,7 @@ pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) -> Vec
         return Vec::new();
     }
     links::check(&NodeFiles::new(directory), found);
+    super::accounts::check(&NodeFiles::new(directory), found);
     super::secrets::check(&NodeFiles::new(directory), found);
     let mut this = found.about("this node");
     units::check(&NodeFiles::new(directory), &mut this);

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use dsi_advisor::file_scan::{FileScan, path_of};
-use dsi_engine::{Image, image::FileRole};
+use dsi_engine::Image;
 use dsi_node::files::NodeFiles;
 
 use super::findings::Findings;
@@ -27,7 +27,7 @@ pub fn check(directory: &NodeFiles, found: &mut Findings) {
         .filter_map(|it| it.role.mode())
         .any(|it| it.is_strict())
     {
-        let private = entries.filter(|it| it.role == FileRole::Private);
+        let private = entries.filter(|it| it.role.closes());
         report(
             &PLACES.map(PathBuf::from),
             private.map(|it| path_of(it.path)),
