@@ -9,6 +9,7 @@ use std::{
     process::Command,
 };
 
+mod accounts;
 mod files;
 mod recipes;
 mod strict;

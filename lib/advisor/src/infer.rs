@@ -9,11 +9,12 @@
 //!
 //! Running containers get their zones after those of the services (`containers`). The paths that each zone writes are found
 //! by `installed`, `in_use` and `links`, and those that a strict zone reads by `reads`. They become `<files>` in `files`. What
-//! the machine cannot show about a well-known service comes from its `recipe`.
+//! the machine cannot show about a well-known service comes from its `recipe`. Customers' homes and pools become `accounts`.
 //!
 //! Inference only reads, and uses neither the service manager nor the network. The same installation gives the same
 //! text: versions, process IDs and ephemeral ports are left out.
 
+mod accounts;
 mod closed;
 mod containers;
 mod document;
@@ -72,6 +73,8 @@ pub struct Inference {
     /// The first of the chosen units that is not installed.
     pub unknown_unit: Option<String>,
     extras: BTreeMap<String, Extras>,
+    /// The proposed `<accounts>` as lines of the document; empty if there is none.
+    accounts: String,
     /// The value of `files` in a new document.
     mode: FileMode,
 }
@@ -121,8 +124,14 @@ pub fn inspect(
     if let Some(existing) = existing {
         notes.extend(closed::keep_closed(&mut proposal.zones, existing));
     }
+    let files = files::propose(&proposal, &needs, &shared, existing, mode);
+    let accounts = match chosen {
+        [] => accounts::propose(&root, (&proposal, &files), existing, &mut notes)?,
+        _ => None,
+    };
     Ok(Inference {
-        files: files::propose(&proposal, &needs, &shared, existing, mode),
+        files,
+        accounts: accounts.unwrap_or_default(),
         proposal,
         notes,
         unknown_unit: unknown_unit.cloned(),

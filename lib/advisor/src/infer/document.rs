@@ -46,7 +46,13 @@ impl Inference {
         } else {
             format!(" files=\"{}\"", self.mode.name())
         };
-        let mut written = write(&self.proposal, &self.extras, existing, &files)?;
+        let mut written = write(
+            &self.proposal,
+            &self.extras,
+            &self.accounts,
+            existing,
+            &files,
+        )?;
         written.rules += self.files.keep_zones_of(&written.text);
         written.text = with_files(&written.text, &self.files.additions).unwrap_or(written.text);
         Ok(written)
@@ -57,6 +63,7 @@ impl Inference {
 fn write(
     proposal: &Proposal,
     extras: &BTreeMap<String, Extras>,
+    accounts: &str,
     existing: Option<(&Path, &str)>,
     more: &str,
 ) -> Result<Written, InferError> {
@@ -88,6 +95,8 @@ fn write(
             rules += 1;
         }
     }
+    short += accounts;
+    zones += usize::from(!accounts.is_empty());
     let text = match existing {
         Some((file, text)) => added(file, text, &short, &long)?,
         None => format!(

@@ -196,15 +196,31 @@ impl<'a> Existing<'a> {
         contexts.iter().any(|it| it.name == name) || groups.iter().any(|it| it.name == name)
     }
 
-    /// The first ScID from `scid` on that is neither declared nor delegated.
-    pub(crate) fn free_scid(&self, mut scid: u32) -> u32 {
+    /// Whether a ScID is an account's.
+    pub(crate) fn is_account(&self, scid: ScId) -> bool {
+        self.policy.policy().class_of(scid) != scid
+    }
+
+    /// The runs of ScIDs that are declared or delegated, in ascending order.
+    pub(crate) fn taken_scids(&self) -> Vec<(u32, u32)> {
         let model = self.policy.model();
         let (contexts, parts) = (&model.contexts, &model.parts);
         let declared = contexts.iter().map(|it| (it.scid.0, it.last.0));
         let delegated = parts.iter().flat_map(|it| it.zones.runs()).copied();
         let mut taken: Vec<(u32, u32)> = declared.chain(delegated).collect();
+        taken.extend(
+            model
+                .accounts()
+                .ranges()
+                .map(|it| (it.first_zone.0, it.last_zone().0)),
+        );
         taken.sort_unstable();
-        for (first, last) in taken {
+        taken
+    }
+
+    /// The first ScID from `scid` on that is neither declared nor delegated.
+    pub(crate) fn free_scid(&self, mut scid: u32) -> u32 {
+        for (first, last) in self.taken_scids() {
             if (first..=last).contains(&scid) {
                 scid = last.saturating_add(1);
             }

@@ -121,6 +121,14 @@ pub(crate) fn propose(
             .filter(|it| it.version.is_empty() && instance.is_none());
         let name = recipe.map_or(&*own_name, |it| it.recipe.name).to_owned();
         let selected = existing.and_then(|policy| policy.selects(service));
+        // What is proposed for one account's service would apply to all accounts.
+        if selected
+            .as_ref()
+            .zip(existing)
+            .is_some_and(|(it, policy)| policy.is_account(it.scid))
+        {
+            continue;
+        }
         let mut leave = |reason: &str| {
             left.push(Left {
                 unit: service.unit.clone(),
