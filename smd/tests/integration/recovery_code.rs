@@ -8,7 +8,7 @@ mod restore;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use dsi_api::v1::recovery_access_client::RecoveryAccessClient;
 use dsi_api::v1::{self, ClusterDetails, Revocations};
@@ -504,4 +504,22 @@ async fn three_nodes_hold_the_snapshot_and_another_replaces_one_that_is_offline(
             == 3
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holder_gets_snapshots_after_its_certificate_is_renewed() {
+    let world = World::start(true).await;
+    world.until_held(&["munster"]).await;
+    let ends = async || world.cluster.nodes().await[0].certificate_ends_unix_ms;
+    let former = ends().await;
+    world.cluster.advance(Duration::from_hours(60 * 24));
+    until_true("the new certificate is in use", async || {
+        ends().await > former
+    })
+    .await;
+    // The first snapshot may answer a call from before the renewal.
+    for _ in 0..2 {
+        world.run("dsictl policy apply policy.xml").await.ends(0);
+        world.until_held(&["munster"]).await;
+    }
 }

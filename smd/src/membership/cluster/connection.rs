@@ -167,8 +167,14 @@ async fn run(
         .node
         .snid;
     let is_holder = watch::Sender::new(false);
+    let link = recovery::Link {
+        servers: servers::merged(servers, known.clone()),
+        restored,
+        channel: leader.channel.clone(),
+        certificate: credentials.own.map(|own| own.certificate_der),
+    };
     reporting.spawn(recovery::hold(
-        leader.channel.clone(),
+        link,
         directory.clone(),
         is_holder.subscribe(),
     ));

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use dsi_api::v1::snapshots_client::SnapshotsClient;
 use dsi_api::v1::{HoldSnapshotRequest, Known, Revocations, SnapshotDescription, SnapshotHead};
+use dsi_transport::address::ServerAddress;
+use dsi_transport::servers;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tonic::Status;
@@ -17,34 +19,55 @@ const RETRY: Duration = Duration::from_secs(30);
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
+/// A connection to the leader that presents the node's newest certificate. The session's own outlives a renewal, and a
+/// further call on it would count as the use of a copied key.
+pub(super) struct Link {
+    pub(super) servers: Vec<ServerAddress>,
+    /// As for [`servers::connect_since`].
+    pub(super) restored: u64,
+    pub(super) channel: Channel,
+    /// The certificate that `channel` has presented.
+    pub(super) certificate: Option<Vec<u8>>,
+}
+
+impl Link {
+    async fn client(&mut self, directory: &Directory) -> Result<SnapshotsClient<Channel>, Failure> {
+        let credentials = directory.credentials()?;
+        let newest = credentials.own.as_ref().map(|own| &own.certificate_der);
+        if newest != self.certificate.as_ref() {
+            let leader = servers::connect_since(&self.servers, &credentials, self.restored).await?;
+            (self.channel, self.certificate) = (leader.channel, newest.cloned());
+        }
+        Ok(SnapshotsClient::new(self.channel.clone()))
+    }
+}
+
 /// Keeps this node's snapshot as the leader wants it, from when the node has one or is a holder. Never returns.
 pub(super) async fn hold(
-    channel: Channel,
+    mut link: Link,
     directory: Directory,
     mut is_holder: watch::Receiver<bool>,
 ) {
     if directory.snapshot().is_none() && is_holder.wait_for(|is_holder| *is_holder).await.is_err() {
         return;
     }
-    let mut client = SnapshotsClient::new(channel);
     loop {
-        if let Err(error) = update(&mut client, &directory).await {
+        if let Err(error) = update(&mut link, &directory).await {
             tracing::warn!(%error, "cannot update this node's snapshot for the recovery code; retrying");
+            link.certificate = None;
             tokio::time::sleep(RETRY).await;
         }
     }
 }
 
 /// Reports the snapshot, waits for the leader's answer, and then replaces or deletes the snapshot.
-async fn update(
-    client: &mut SnapshotsClient<Channel>,
-    directory: &Directory,
-) -> Result<(), Failure> {
+async fn update(link: &mut Link, directory: &Directory) -> Result<(), Failure> {
     let held = directory.snapshot().map(|(head, _)| head);
     let former = held
         .as_ref()
         .and_then(SnapshotHead::unverified)
         .unwrap_or_default();
+    let mut client = link.client(directory).await?;
     let answer = client.hold_snapshot(HoldSnapshotRequest { held }).await?;
     let mut parts = answer.into_inner();
     let Some(first) = parts.message().await? else {
