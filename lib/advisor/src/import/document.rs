@@ -54,7 +54,8 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &mut Remarks) -> Str
         xml += &xml_comment(&format!("Wider than NetworkPolicy, on request: {widened}"));
     }
     xml += "\n  <!-- Of the workloads that match a pod, its own namespace's win, then the one with the most labels. -->\n";
-    xml.extend(zones.iter().map(zone));
+    let proxy = zone_of_system_pod(zones, "kube-proxy");
+    xml.extend(zones.iter().map(|it| zone(it, it.name == proxy)));
 
     let mut lists = Lists {
         zones,
@@ -101,7 +102,6 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &mut Remarks) -> Str
     body.push('\n');
     body += &xml_comment(&format!("{SECTION_END}. Add your own rules below."));
     body += "\n  <!-- kube-proxy needs the following rule. It lets the zone's pods reconfigure their node. -->\n";
-    let proxy = zone_of_system_pod(zones, "kube-proxy");
     body += &xml_comment(&format!(
         "<rules><system_permission><source_ScID>{proxy}</source_ScID><grant>net_admin sys_admin</grant></system_permission>{}</rules>",
         crate::container::raw_sockets(proxy)
@@ -131,7 +131,7 @@ fn zone_of_system_pod<'a>(zones: &'a [Zone], app: &str) -> &'a str {
     ranks.max().map_or("", |(_, name)| name)
 }
 
-fn zone(zone: &Zone) -> String {
+fn zone(zone: &Zone, has_proxy: bool) -> String {
     let Zone {
         name,
         scid,
@@ -146,6 +146,9 @@ fn zone(zone: &Zone) -> String {
             let _ = write!(xml, " k8s_labels=\"{labels}\"");
         }
         xml += "/>\n";
+    }
+    if has_proxy {
+        xml += "    <files write=\"/run/xtables.lock /sys/module/nf_conntrack/parameters\" comment=\"kube-proxy\"/>\n";
     }
     xml + "  </zone>\n"
 }

@@ -202,7 +202,12 @@ fn permissions_of_kube_proxy_only_need_to_be_uncommented() {
         let comment = format!("<!-- {rule} -->");
         assert!(imported.document.contains(&comment), "{zone}");
         imported.document = imported.document.replace(&comment, &rule);
-        dsp_schema::Policy::parse("out.xml", imported.document.as_bytes()).unwrap();
+        let policy = dsp_schema::Policy::parse("out.xml", imported.document.as_bytes()).unwrap();
+        let settings = policy
+            .paths()
+            .filter(|(.., it)| it.path.is_within("/sys/module"));
+        let zones = settings.map(|(_, zone, _)| policy.names().spell_context(zone.0));
+        assert_eq!(Vec::from_iter(zones), [format!("kube-system.{zone}")]);
     }
 }
 

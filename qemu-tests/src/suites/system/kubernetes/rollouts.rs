@@ -44,7 +44,8 @@ const POLICY: &str = "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' refusal='rejec
   <zone name='web' ScID='10'><workload k8s_namespace='shop' k8s_labels='app=web'/><files write='/run/jobs'/></zone>
   <zone name='other' ScID='11'><workload k8s_namespace='*'/><files write='/run/jobs'/></zone>
   <zone name='db' ScID='20'><workload k8s_namespace='shop' k8s_labels='app=db'/></zone>
-  <zone name='kube_system' ScID='31'><workload k8s_namespace='kube-system'/><files read='/etc/kubernetes'/></zone>
+  <zone name='kube_system' ScID='31'><workload k8s_namespace='kube-system'/>
+    <files read='/etc/kubernetes' write='/run/xtables.lock /sys/module/nf_conntrack/parameters'/></zone>
   <allow from='web default outside' to='db' tcp='5432' udp='5432'/><allow from='other' to='outside'/>
   <allow from='default kube_system' to='default kube_system outside'/><allow from='outside' to='default' tcp='22'/>
   <rules><system_permission><source_ScID>kube_system</source_ScID><grant>net_admin sys_admin</grant></system_permission>
