@@ -16,7 +16,7 @@ export DSI_CACHE
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(MAKEFILE_LIST))
 
 # These targets only run long QEMU suites, one after the other: those in `suites`, or else the one named after the target.
-$(addprefix check-,ansible boot confinement containers dkms dkms-amd64 docker first-month fleet kubernetes posix programs recovery resolvers \
+$(addprefix check-,ansible boot confinement containers dkms dkms-amd64 docker first-month fleet hosting kubernetes posix programs recovery resolvers \
   rpm sctp selftests selinux services year) $(addprefix bench-,containers joins wire): setup
 	@for suite in $(suites); do $(LONG) FILTER=$$suite/ scripts/check qemu || exit; done
 suites = $(@:check-%=%)
@@ -129,6 +129,8 @@ check-faults: setup ## inject every fault (or TURNS="0 3") at every step of appl
 
 check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of three or five servers with network, power and disk failures
 	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::tests::schedules --nocapture
+
+check-hosting: ## try every way into a customer's account against its own and a neighbour's files and services
 
 check-recovery: ## lose the server of three full machines under traffic, and recover it with the recovery code
 

@@ -193,6 +193,7 @@ pub const LONG: &[Suite] = &[
     docker::SUITE,
     failover::SUITE,
     failover::UPGRADE,
+    hosting::SUITE,
     images::SUITE,
     join_burst::SUITE,
     kubernetes::SUITE,

@@ -1,6 +1,7 @@
 //! Checks file rules in the module, with shell commands on ext4. The suite `services` confines real services, and `posix`
 //! runs pjdfstest in a zone.
 
+mod accounts;
 mod backup;
 pub mod handover;
 mod lapses;
@@ -68,6 +69,9 @@ pub const SUITE: Suite = Suite {
         "strict-unlisted-program-denied-upgraded-one-ok" => strict::programs,
         "strict-written-code-of-a-container-denied-its-image-ok" => strict::container,
         "strict-audit-write-denied-read-and-execute-ok" => strict::audit,
+        "file-of-another-account-denied-own-ok" => accounts::files,
+        "worker-at-another-accounts-file-or-port-denied-own-ok" => accounts::workers,
+        "link-into-another-account-or-zone-denied-own-ok" => accounts::links,
         "after-a-replacement-another-zone-denied-creator-ok" => shared::replacement,
         "unload-under-mounts-and-opens-ok" => unloading,
     },

@@ -11,6 +11,7 @@ pub mod dkms;
 pub mod docker;
 pub mod fleet;
 pub mod harness;
+pub mod hosting;
 pub mod images;
 pub mod installed;
 pub mod kubernetes;

@@ -1,0 +1,136 @@
+//! Each uid of an `<accounts>` is a zone. Its files here are open to every user, so that only DSI keeps the others out.
+
+use super::{DEFAULT, WEB, attempt, install_policy, logged_as, python};
+use dsi_harness::cluster::Cluster;
+use dsi_harness::fault::Failure;
+use dsi_harness::node::Node;
+use dsi_harness::suite::TestResult;
+
+const ANNA: u32 = 102_001;
+
+const ELEMENTS: &str = r#"
+    <accounts name="customers" users="2000-9999" ScID="102000"><files own="/srv/home /srv/spool" execute="/srv/home"/></accounts>
+    <zone name="web" ScID="10"><files read="/srv/home /srv/a /srv/b"/></zone>
+    <zone name="a" ScID="11"><workload user="911"/><files write="/srv/a"/></zone>
+    <zone name="b" ScID="12"><workload user="911" path="/usr/bin/head"/><files write="/srv/b"/></zone>
+    <allow from="customers" to="b" tcp="3306"/>
+    <allow from="web" to="customers" unix="/srv/home/*"/>"#;
+
+fn prepare(cluster: &Cluster) -> Result<&Node, Failure> {
+    let node = install_policy(cluster, r#"mode="enforcing" refusal="reject""#, ELEMENTS)?;
+    node.sh("cd /srv && rm -rf home a b && mkdir -p home/anna home/bert a b spool &&
+             echo secret | tee home/anna/file home/bert/file a/file b/file && cp /usr/bin/true home/bert &&
+             chown -R 2001 home/anna && chown -R 2002 home/bert && chmod -R a+rwX home/* a && chmod 1777 spool")?
+        .ok()?;
+    Ok(node)
+}
+
+/// The lines of [`attempt`], each run by a process that has taken this uid in `default`.
+fn as_user(user: u32, lines: &str) -> String {
+    let cases = lines
+        .lines()
+        .filter_map(|line| line.trim().split_once(": "));
+    let run = |(result, command)| format!("{result}: setpriv --reuid {user} sh -ec '{command}'\n");
+    cases.map(run).collect()
+}
+
+pub fn files(cluster: &mut Cluster) -> TestResult {
+    let node = prepare(cluster)?;
+    let mark = node.kernel_mark();
+    let lines = "
+        ok: ls home; cd home/anna; cat file; mkdir .ssh; echo key >.ssh/keys; ln file second; cp /usr/bin/true .; ./true
+        ok: echo job >spool/new; mv spool/new spool/anna; touch spool; rm spool/anna
+        denied: cat home/bert/file
+        denied: ls home/bert
+        denied: home/bert/true
+        denied: touch home/bert/new
+        denied: rm home/bert/file
+        denied: ln home/bert/file home/anna/taken
+        denied: mv home/anna/file home/bert/new";
+    attempt(node, DEFAULT, &as_user(2001, lines))?;
+    let owners = [("sscid", "102001"), ("tscid", "102002")];
+    logged_as(node, mark, "/srv/home/bert/file", "denied", &owners)?;
+    // Root stays in the account, as under sudo.
+    attempt(
+        node,
+        ANNA,
+        "
+        ok: cat home/anna/file && chown 2001 home/anna/file
+        denied: cat home/bert/file
+        denied: setpriv --reuid 2002 cat home/bert/file
+        denied: touch spool/root
+        denied: touch home/anna/of-root
+        denied: chown 0 home/anna/file",
+    )?;
+    attempt(node, 12, "denied: cat home/anna/file\nok: cat b/file")
+}
+
+/// A process that executes no program after it has given up root.
+pub fn workers(cluster: &mut Cluster) -> TestResult {
+    let node = prepare(cluster)?;
+    let worker = |change: &str, file: &str| python(&format!(r#"{change}; open("{file}")"#));
+    let bind = |port: u16| {
+        python(&format!(
+            r#"import _socket; os.setuid(2001); _socket.socket().bind(("127.0.0.9", {port}))"#
+        ))
+    };
+    let lines = [
+        format!("ok: {}", worker("os.setuid(2001)", "home/anna/file")),
+        format!("denied: {}", worker("os.setuid(2001)", "home/bert/file")),
+        format!("ok: {}", worker("os.seteuid(2001)", "home/bert/file")),
+        format!("denied: {}", worker("os.setuid(911)", "b/file")),
+        // Only the first program can lead to the zone for that user and program.
+        "ok: setpriv --reuid 911 head b/file".to_owned(),
+        "denied: setpriv --reuid 911 env head b/file".to_owned(),
+        format!("ok: {}", bind(3307)),
+        format!("denied: {}", bind(3306)),
+    ];
+    attempt(node, DEFAULT, &lines.join("\n"))
+}
+
+pub fn links(cluster: &mut Cluster) -> TestResult {
+    let node = prepare(cluster)?;
+    let plant = "ok: cd home/anna; ln -s file own; ln -s /srv/home/anna/file absolute; ln -s ../bert/file other; ln -s .. above; \
+                 ln -s /etc/passwd public; ln -s /proc/self/environ environment";
+    attempt(node, DEFAULT, &as_user(2001, plant))?;
+    attempt(
+        node,
+        DEFAULT,
+        &as_user(911, "ok: ln -s file a/own; ln -s ../b/file a/other"),
+    )?;
+    let for_all = "
+        ok: cat home/anna/own home/anna/absolute home/bert/file a/own b/file
+        denied: cat home/anna/other
+        denied: cat home/anna/above/bert/file
+        denied: cat home/anna/environment
+        denied: cat a/other";
+    let mark = node.kernel_mark();
+    attempt(node, WEB, &format!("{for_all}\nok: cat home/anna/public"))?;
+    let fields = [("perm", "follow"), ("sscid", "10"), ("tscid", "102001")];
+    logged_as(node, mark, "/srv/home/bert/file", "denied", &fields)?;
+    attempt(node, DEFAULT, for_all)?;
+
+    attempt(node, DEFAULT, "ok: ln -s /etc home/anna/of-root")?;
+    attempt(
+        node,
+        DEFAULT,
+        &as_user(2001, "ok: ln -s of-root/passwd home/anna/borrowed"),
+    )?;
+    attempt(
+        node,
+        DEFAULT,
+        "ok: cat home/anna/of-root/passwd\ndenied: cat home/anna/borrowed",
+    )?;
+    // The links stay hers when she gets a zone of her own.
+    let own_zone = r#"<zone name="anna" ScID="13"><workload user="2001"/><files private="/srv/home/anna"/></zone>"#;
+    install_policy(
+        cluster,
+        r#"mode="enforcing""#,
+        &format!("{ELEMENTS}{own_zone}"),
+    )?;
+    attempt(
+        node,
+        DEFAULT,
+        &as_user(2001, "ok: cat home/anna/own\ndenied: cat home/anna/other"),
+    )
+}
