@@ -54,6 +54,12 @@ fn every_policy_of_the_documentation_compiles() {
 }
 
 #[test]
+fn the_page_on_hosting_has_the_policy_that_the_tests_run() {
+    let page = include_str!("../../../docs/policy/accounts.md");
+    assert!(page.contains(include_str!("../../examples/hosting.xml")));
+}
+
+#[test]
 fn the_manual_lists_every_socket_that_a_zone_implies() {
     let page = include_str!("../../../docs/policy/zones.md");
     for path in dsi_engine::unix::ZONE_SOCKETS {
