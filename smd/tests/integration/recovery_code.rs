@@ -21,7 +21,7 @@ use dsi_transport::gossip;
 use serde_json::{Value, json};
 use smd::store::directory::Directory;
 use ssd::identity::credentials::Credentials;
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, TcpStream};
 use tonic::Code as Status;
 
 use crate::support::commands::{Run, run};
@@ -90,6 +90,12 @@ impl World {
             let status = self.run("dsictl --json status").await.ends(0).json();
             let snapshot = &status["recovery"]["snapshot"];
             snapshot["current"] == true && snapshot["holders"] == json!(holders)
+        })
+        .await;
+        // Another test's socket can have the port at another address for a while.
+        let serves = self.node.config.borrow().revocation_port == self.port.port();
+        until_true("the port is open", async || {
+            !serves || !holders.contains(&"munster") || TcpStream::connect(self.port).await.is_ok()
         })
         .await;
     }

@@ -39,7 +39,17 @@ async fn restore_readmits_nothing_that_was_revoked_after_the_backup() {
         .ends(6);
     world.until_node_knows_all().await;
     world.lose_server().await;
+    // The removed node is the first to find the restored server.
+    world.node.stop().await;
     world.restore().await;
+    until_true("colby has connected", async || {
+        let metrics = world.cluster.metrics().await;
+        metrics
+            .lines()
+            .any(|line| line == "dsi_ssd_managers_connected 1")
+    })
+    .await;
+    world.node.start().await;
 
     for profile in ["admin", "bert", "carl"] {
         let status = world

@@ -91,6 +91,11 @@ impl Snapshots for RecoveryService {
                 let act = self.act("TakeNewerState", &caller.name, &caller.from);
                 self.propose(act, RecoveryCommand::Learn(newer.clone()))
                     .await?;
+                // A node that was revoked after the backup may have connected first.
+                let managers = &self.context.managers;
+                let mut revoked = managers.connected();
+                revoked.retain(|snid, _| store.state().admitted_node(*snid).is_none());
+                revoked.keys().for_each(|snid| managers.disconnect(*snid));
                 tracing::warn!(
                     node = caller.name,
                     "took revocations or signers that the backup lacked"
