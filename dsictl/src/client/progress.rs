@@ -108,7 +108,10 @@ impl<R: Clone, F: AsyncFnMut(Request<R>) -> Reports<M>, M: Progress> Change<R, F
             {
                 Ok(Some(report)) if misses_nodes(&report) && has_time => {
                     last = Some(report).filter(|report| !report.is_finished());
-                    if last.is_none() {
+                    if let Some(report) = &last {
+                        // It shows the progress, but cannot end the wait.
+                        is_enough(report)?;
+                    } else {
                         sleep(PAUSE).await;
                         self.repeat().await?;
                     }
