@@ -54,6 +54,8 @@ pub struct Fleet {
     shared: Arc<Shared>,
     /// How many nodes each manager knows, once it has the label keys that it needs.
     known: Vec<Arc<AtomicUsize>>,
+    /// The entries of `known` that belong to holders of snapshots.
+    holders: Vec<Arc<AtomicUsize>>,
     running: JoinSet<()>,
 }
 
@@ -93,6 +95,7 @@ impl Fleet {
                 snapshots: AtomicUsize::default(),
             }),
             known: Vec::new(),
+            holders: Vec::new(),
             running: JoinSet::new(),
         }
     }
@@ -108,14 +111,17 @@ impl Fleet {
         };
         let known = Arc::<AtomicUsize>::default();
         self.known.push(known.clone());
-        self.running.spawn(run(Manager {
+        let is_holder = member.snid as usize <= dsi_api::SNAPSHOT_HOLDERS;
+        self.holders.extend(is_holder.then(|| known.clone()));
+        let manager = Manager {
             shared: self.shared.clone(),
             credentials,
             known,
             policy: self.shared.first.version,
             snid: member.snid,
             view: View::new(member.snid, nodes),
-        }));
+        };
+        self.running.spawn(run(manager, is_holder));
         Ok(())
     }
 
@@ -141,10 +147,11 @@ impl Fleet {
         Ok(*half.ok_or("most managers were sent no delta")?)
     }
 
-    /// Has the first managers connect again, with or without the offer to hold snapshots.
+    /// Has the holders connect again, with or without the offer to hold snapshots.
     pub fn set_holding(&self, is_holding: bool) {
-        let holders = self.known.iter().take(dsi_api::SNAPSHOT_HOLDERS);
-        holders.for_each(|known| known.store(0, Ordering::Relaxed));
+        for known in &self.holders {
+            known.store(0, Ordering::Relaxed);
+        }
         self.shared.holding.send_replace(is_holding);
     }
 
@@ -204,9 +211,8 @@ struct Manager {
     view: View,
 }
 
-async fn run(mut manager: Manager) {
+async fn run(mut manager: Manager, is_holder: bool) {
     let mut pause = PAUSE[0];
-    let is_holder = manager.snid as usize <= dsi_api::SNAPSHOT_HOLDERS;
     let mut holding = manager.shared.holding.subscribe();
     loop {
         let holds_snapshots = is_holder && *holding.borrow_and_update();
