@@ -15,7 +15,7 @@ use crate::support::{ClusterExt as _, assert_refused, denial, until_in_force};
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_readmits_nothing_that_was_revoked_after_the_backup() {
     let mut world = World::start(false).await;
-    let colby = world.cluster.node("colby", "192.0.2.2").await;
+    let mut colby = world.cluster.node("colby", "192.0.2.2").await;
     world.add("bert").await;
     world.add("carl").await;
     world
@@ -29,6 +29,7 @@ async fn restore_readmits_nothing_that_was_revoked_after_the_backup() {
         .ends(0)
         .says("lacks    the signing keys");
 
+    colby.stop().await;
     world.run("dsictl admin remove bert").await.ends(0);
     world.run("dsictl node remove colby").await.ends(0);
     world.run("dsictl signer rotate").await.ends(0);
@@ -42,6 +43,7 @@ async fn restore_readmits_nothing_that_was_revoked_after_the_backup() {
     // The removed node is the first to find the restored server.
     world.node.stop().await;
     world.restore().await;
+    colby.start().await;
     until_true("colby has connected", async || {
         let metrics = world.cluster.metrics().await;
         metrics
