@@ -10,8 +10,8 @@ use core::ffi::CStr;
 use super::check::Check;
 use super::object::Use;
 use crate::engine::files::{Access, FileMode};
-use crate::engine::{ProcessPermission, ScId, Told};
-use crate::hooks::processes::process;
+use crate::engine::{ProcessPermission, ScId, SystemPermission, Told};
+use crate::hooks::processes::{machine, process};
 use crate::hooks::{suppress_repeats, Refused, Verdict};
 use crate::state::{files, tasks};
 use crate::sys::files::{acting, Acting, Dentry, Pinned, Room};
@@ -148,6 +148,8 @@ pub(crate) fn read_proc<'a>(
         // `/proc/PID/net` describes the traffic of all zones, and not only that of the process.
         Some(_) if !file.is_process_entry(c"net", held) => Ok(()),
         _ if writes || file.closed_levels(held) == 0 => Ok(()),
+        // iptables lists its tables there. Netlink shows such a zone the firewall and the flows too.
+        Some(_) if machine::decide(zone, SystemPermission::NetAdmin).is_by_right() => Ok(()),
         _ => check.enforce_decision(refusal, file, Access::Read.name()),
     }
 }

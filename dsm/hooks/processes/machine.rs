@@ -64,7 +64,7 @@ pub(crate) fn capability(capability: Capability, cred: CredRef<'_>, quiet: bool)
     enforce_decision(decision, subject, permission, "capable")
 }
 
-fn decide(subject: ScId, permission: SystemPermission) -> Decision {
+pub(crate) fn decide(subject: ScId, permission: SystemPermission) -> Decision {
     if subject.is_exempt() {
         return Decision::PERMIT;
     }

@@ -100,7 +100,8 @@ pub fn mounts(cluster: &mut Cluster) -> TestResult {
 
 pub fn processes(cluster: &mut Cluster) -> TestResult {
     let trace = "<rules><process_permission><source_ScID>backup</source_ScID><target_ScID>db</target_ScID>\
-                 <grant>trace</grant></process_permission></rules>";
+                 <grant>trace</grant></process_permission>\
+                 <system_permission><source_ScID>backup</source_ScID><grant>net_admin</grant></system_permission></rules>";
     let node = install_policy(
         cluster,
         STRICT,
@@ -151,6 +152,8 @@ pub fn processes(cluster: &mut Cluster) -> TestResult {
         )?;
     }
     attempt(node, BACKUP, &format!("ok: true </proc/{pid}/ns/net"))?;
+    let with_net_admin = "ok: cat /proc/net/udp6\ndenied: cat /proc/vmallocinfo";
+    attempt(node, BACKUP, with_net_admin)?;
     other.stop().map(drop)
 }
 
