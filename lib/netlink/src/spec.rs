@@ -1,14 +1,11 @@
 //! The numbers of the `dsi` generic netlink family, as specified in `proto/netlink/dsi.yaml`.
 //!
-//! `make reference` generates the operations and attributes from it. Tests compare the rest.
-
-#[rustfmt::skip]
-#[allow(dead_code, reason = "the client need not use every number")]
-mod numbers;
+//! `make reference` generates the operations and attributes from it, into the engine, which the module shares. Tests
+//! compare the rest.
 
 use std::fmt;
 
-pub(crate) use self::numbers::*;
+pub(crate) use dsi_engine::netlink::numbers::*;
 
 /// Name under which the module registers its family.
 pub const FAMILY: &str = "dsi";

@@ -26,6 +26,7 @@ pub mod image;
 pub mod instance;
 pub mod label;
 pub mod machine;
+pub mod netlink;
 pub mod network;
 pub mod outside;
 pub mod packet;

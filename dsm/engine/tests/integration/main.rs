@@ -8,6 +8,7 @@ mod identity;
 mod instance;
 mod label;
 mod machine;
+mod netlink;
 mod outside;
 mod packet;
 mod policy;
