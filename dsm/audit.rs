@@ -5,6 +5,8 @@
 //! never sleeps, never decides, and never says more of a packet than addresses, ports and labels.
 #![forbid(unsafe_code)]
 
+mod event;
+
 use crate::counters::{self, Event};
 use crate::engine::unix::MAX_SOCKET_PATH;
 use crate::engine::{instance, AuditClass, Peer, Phase, Reason, ScId};
@@ -12,6 +14,7 @@ use crate::state::{nodes, policy};
 use crate::sys::audit::{self as sys, By, Channel, Origin};
 pub(crate) use crate::sys::audit::{current, Comm, Denial};
 use crate::sys::handover::{kind, Record, Sink};
+use crate::sys::prf;
 use crate::text::Text;
 use core::fmt;
 use core::net::SocketAddr;
@@ -21,14 +24,22 @@ use kernel::prelude::*;
 /// Bytes of the longest path in an event, escaped. That of any AF_UNIX socket fits.
 pub(crate) const ESCAPED_PATH: usize = 4 * MAX_SOCKET_PATH;
 
+/// A random number other than 0 that identifies this load of the module. Only the init writes it.
+static INSTANCE: AtomicU64 = AtomicU64::new(0);
 /// Serial number of the last denial that was logged or sent, or of the last change of the policy.
 static LAST_ID: AtomicU64 = AtomicU64::new(0);
 /// For each channel, how many of the denials that it has left out it has reported as `suppressed`.
 static REPORTED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
-/// Sets up the limits.
+/// Sets up the limits, and draws the instance.
 pub(crate) fn init() {
     sys::init();
+    INSTANCE.store(prf::random().max(1), Ordering::Relaxed);
+}
+
+/// Identifies this load of the module. A replacement keeps it.
+pub(crate) fn instance() -> u64 {
+    INSTANCE.load(Ordering::Relaxed)
 }
 
 /// Passes on the instance, the last id and what is yet to be reported as `suppressed`.
@@ -39,7 +50,7 @@ pub(crate) fn export(sink: &mut Sink) {
     sink.put(
         kind::AUDIT,
         &[
-            sys::instance(),
+            instance(),
             id,
             unreported(Channel::Log),
             unreported(Channel::Event),
@@ -51,7 +62,7 @@ pub(crate) fn export(sink: &mut Sink) {
 /// Takes them.
 pub(crate) fn import(record: &Record<'_>) {
     let [instance, id, lines, events] = record.first();
-    sys::inherit_instance(instance);
+    INSTANCE.store(instance, Ordering::Relaxed);
     LAST_ID.store(id, Ordering::Relaxed);
     sys::hold(Channel::Log, lines);
     sys::hold(Channel::Event, events);
@@ -97,7 +108,7 @@ fn take_suppressed(channel: Channel) -> u64 {
 #[inline(never)] // The text takes room on the stack.
 fn send_event(id: u64, denial: &Denial<'_>, by: By, held: u64) {
     let path = Text::<ESCAPED_PATH>::of(&Name(denial.path));
-    if !sys::send_denial(id, denial, path.as_str(), by, held) {
+    if event::denial(id, denial, path.as_str(), by, held).is_err() {
         sys::hold(Channel::Event, held + 1);
     }
 }
@@ -118,7 +129,7 @@ pub(crate) fn seconds() -> u64 {
 /// Tells that another policy is in force. Process context.
 pub(crate) fn policy_changed() {
     let id = LAST_ID.fetch_add(1, Ordering::Relaxed) + 1;
-    sys::send_policy_changed(id, policy::mode().number(), policy::version());
+    event::policy_changed(id, policy::mode().number(), policy::version());
 }
 
 /// Who acts, if that is proven: otherwise a forger who claims another name each time uses up what all
@@ -173,6 +184,11 @@ fn directory(denial: &Denial<'_>) -> u32 {
     slash
         .and_then(|end| denial.path.get(..end))
         .map_or(0, |path| instance::Name::whole(path).hash() as u32)
+}
+
+/// The name of a process without its padding.
+fn unpadded(comm: &Comm) -> &[u8] {
+    comm.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
 fn is_plain(byte: u8) -> bool {
@@ -252,24 +268,13 @@ struct Id(u64);
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Half of the number tells loads of one node apart, and can still be typed.
-        write!(
-            f,
-            "{}-{:08x}-{}",
-            nodes::own(),
-            sys::instance() as u32,
-            self.0
-        )
+        write!(f, "{}-{:08x}-{}", nodes::own(), instance() as u32, self.0)
     }
 }
 
 #[inline(never)] // The line takes room on the stack.
 fn write_line(id: u64, denial: &Denial<'_>, by: By, held: u64) {
     let mut line = Text::<{ 600 + ESCAPED_PATH }>::new();
-    let comm = denial
-        .comm
-        .split(|byte| *byte == 0)
-        .next()
-        .unwrap_or_default();
     // The buffer holds the longest line; a cut one would still be told.
     let _ = fmt::write(
         &mut line,
@@ -285,7 +290,7 @@ fn write_line(id: u64, denial: &Denial<'_>, by: By, held: u64) {
             denial.reason.name(),
             denial.hook,
             denial.pid,
-            Name(comm),
+            Name(unpadded(&denial.comm)),
             denial.rule,
             by.version,
             denial.class.name(),

@@ -118,7 +118,7 @@ pub(crate) fn add_refusal(reason: Reason, enforced: bool) {
 }
 
 /// Prefix and rest of a counter's name; `None` after the last one.
-pub(crate) fn name(index: u32) -> Option<(&'static str, &'static str)> {
+fn name(index: u32) -> Option<(&'static str, &'static str)> {
     if let Some(name) = NAMES.get(index as usize) {
         return Some(("", name));
     }
@@ -137,7 +137,7 @@ pub(crate) fn value(index: u32) -> u64 {
 }
 
 /// All counters, each with its whole name.
-fn all() -> impl Iterator<Item = (u32, Text<64>)> {
+pub(crate) fn all() -> impl Iterator<Item = (u32, Text<64>)> {
     (0..count::MOST).map_while(|index| {
         let (prefix, rest) = name(index)?;
         Some((index, Text::of(&format_args!("{prefix}{rest}"))))

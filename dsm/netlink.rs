@@ -1,40 +1,48 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What the commands of the netlink family mean (`proto/netlink/dsi.yaml`). Senders and attribute
-//! types have been checked in `sys/shim/genl.c`; here each command is carried out whole or refused with
-//! a reason. Decides nothing about packets or processes.
+//! The commands of the netlink family (`proto/netlink/dsi.yaml`). This file has those that change the policy, the keys
+//! and the node map. [`dispatch`] has checked the sender; each command is carried out whole or refused with a reason.
 #![forbid(unsafe_code)]
 
-pub(crate) mod records;
+mod answers;
+pub(crate) mod batch;
+pub(crate) mod dispatch;
+pub(crate) mod dump;
+pub(crate) mod events;
+mod records;
+mod request;
+mod status;
+mod tasks;
 pub(crate) mod transfer;
 
 use crate::audit;
-use crate::counters::{self, Event};
-use crate::engine::{image, network, Phase, ScId, SnId};
-use crate::hooks::files::shared;
-use crate::hooks::processes::{containers, workload};
-use crate::hooks::sockets::{identity, revoke};
+use crate::engine::netlink::numbers::{self as attr, operation};
+use crate::engine::{network, Phase, SnId};
+use crate::hooks::processes::workload;
+use crate::hooks::sockets::revoke;
 use crate::refusal::Refusal;
 use crate::state::{
     self, fetching, hosts,
     keys::Key,
-    launch,
     networks::{Kind, List},
     nodes::{self, Map, NodeSet, MOST_ADDRESSES},
-    policy, program_signer, signers, sockets, tasks, transport,
+    policy, program_signer, signers, transport,
 };
 use crate::sys::{
     addrs, cms,
-    genl::{self, attribute, Port, Request},
-    net, packet, params,
+    genl::{
+        self,
+        message::{Message, SMALL},
+        Port,
+    },
+    packet, params,
     secret::Secret,
     sync::{lock, ptrmap},
-    task::TaskRef,
     transit,
 };
 use core::net::IpAddr;
-use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::{alloc::KVec, prelude::*};
+use request::Request;
 use transfer::TRANSFERS;
 
 /// What commands and packet path share: anchor, node map, keys, policy. Made before the hooks are
@@ -131,28 +139,6 @@ impl Drop for Family {
     }
 }
 
-/// `status-get`, as far as it is not the counters.
-pub(crate) fn status() -> genl::Status {
-    let map = nodes::MAP.lock();
-    let cluster = map.as_ref().and_then(|map| map.cluster().copied());
-    genl::Status {
-        mode: policy::mode().number(),
-        policy_version: policy::version(),
-        policy_epoch: policy::epoch(),
-        snid: nodes::own().get(),
-        has_cluster: cluster.is_some(),
-        cluster: cluster.unwrap_or_default(),
-        key_epoch: map.as_ref().map_or(0, |map| map.key_epoch()),
-        nodes: map.as_ref().map_or(0, |map| map.count() as u32),
-        tasks: tasks::count(),
-        sockets: sockets::count(),
-        anchor: signers::has_anchor(),
-        phase: policy::phase().number(),
-        signers_version: signers::version(),
-        image_format: image::FORMAT,
-    }
-}
-
 /// Runs a change of the node map.
 fn change<T>(f: impl FnOnce(&mut Map) -> Result<T, Refusal>) -> Result<T, Refusal> {
     let mut map = nodes::MAP.lock();
@@ -162,34 +148,14 @@ fn change<T>(f: impl FnOnce(&mut Map) -> Result<T, Refusal>) -> Result<T, Refusa
     Ok(result)
 }
 
-/// Whether a node has lost an address since the last [`sweep`].
-static IS_SWEEP_DUE: AtomicBool = AtomicBool::new(false);
-
 /// Runs a change of the node map that returns whether a node has lost an address.
 fn change_addresses(f: impl FnOnce(&mut Map) -> Result<bool, Refusal>) -> Result<(), Refusal> {
-    IS_SWEEP_DUE.fetch_or(change(f)?, Ordering::Release);
+    batch::note_change(change(f)?);
     Ok(())
 }
 
-/// Revokes what those changes forbid. `genl.c` calls it after each command, or once for a batch.
-pub(crate) fn sweep() {
-    if IS_SWEEP_DUE.swap(false, Ordering::Acquire) {
-        counters::add(Event::MapSweep);
-        revoke::revoke_forbidden();
-    }
-}
-
-/// A required attribute.
-fn need<'a>(request: &Request<'a>, attr: u16, name: &'static str) -> Result<&'a [u8], Refusal> {
-    request.bytes(attr).ok_or(Refusal::Missing { attr, name })
-}
-
-fn need_number(request: &Request<'_>, attr: u16, name: &'static str) -> Result<u32, Refusal> {
-    request.number(attr).ok_or(Refusal::Missing { attr, name })
-}
-
 fn need_node(request: &Request<'_>, attr: u16) -> Result<SnId, Refusal> {
-    node_of(attr, need_number(request, attr, "snid")?)
+    node_of(attr, request.need_u32(attr, "snid")?)
 }
 
 fn node_of(attr: u16, found: u32) -> Result<SnId, Refusal> {
@@ -198,16 +164,16 @@ fn node_of(attr: u16, found: u32) -> Result<SnId, Refusal> {
 
 /// `config-set`. What can be refused for its value is looked at before anything is set; the anchor
 /// goes first, because only it cannot be taken back.
-pub(crate) fn config_set(request: &Request<'_>) -> Result<(), Refusal> {
+fn config_set(request: &Request<'_>) -> Result<(), Refusal> {
     let (snid, cluster) = (
-        request.number(attribute::CONFIG_SNID),
-        request.array::<16>(attribute::CONFIG_CLUSTER),
+        request.u32(attr::config::SNID),
+        request.array::<16>(attr::config::CLUSTER),
     );
     let (anchor, phase) = (
-        request.bytes(attribute::CONFIG_ANCHOR),
-        request.number(attribute::CONFIG_PHASE),
+        request.bytes(attr::config::ANCHOR),
+        request.u32(attr::config::PHASE),
     );
-    let guards = request.number(attribute::CONFIG_GUARD_METADATA).is_some();
+    let guards = request.u32(attr::config::GUARD_METADATA).is_some();
     if snid.is_none() && cluster.is_none() && anchor.is_none() && phase.is_none() && !guards {
         return Err(Refusal::Missing {
             attr: 0,
@@ -218,7 +184,7 @@ pub(crate) fn config_set(request: &Request<'_>) -> Result<(), Refusal> {
         .map(|found| Phase::from_number(found).ok_or(Refusal::UnknownPhase { found }))
         .transpose()?;
     let snid = snid
-        .map(|snid| node_of(attribute::CONFIG_SNID, snid))
+        .map(|snid| node_of(attr::config::SNID, snid))
         .transpose()?;
     if let Some(cluster) = cluster {
         policy::check_cluster(cluster)?;
@@ -241,49 +207,52 @@ pub(crate) fn config_set(request: &Request<'_>) -> Result<(), Refusal> {
 }
 
 /// `signers-set`.
-pub(crate) fn signers_set(request: &Request<'_>) -> Result<(), Refusal> {
+fn signers_set(request: &Request<'_>) -> Result<(), Refusal> {
     signers::change(
-        need(request, attribute::POLICY_DATA, "data")?,
-        need(request, attribute::POLICY_SIGNATURE, "signature")?,
+        request.need(attr::policy::DATA, "data")?,
+        request.need(attr::policy::SIGNATURE, "signature")?,
     )
 }
 
 /// `node-release`.
-pub(crate) fn node_release(request: &Request<'_>) -> Result<(), Refusal> {
+fn node_release(request: &Request<'_>) -> Result<(), Refusal> {
     policy::release(
-        need(request, attribute::POLICY_DATA, "data")?,
-        need(request, attribute::POLICY_SIGNATURE, "signature")?,
+        request.need(attr::policy::DATA, "data")?,
+        request.need(attr::policy::SIGNATURE, "signature")?,
     )
 }
 
 /// `policy-begin`.
-pub(crate) fn policy_begin(request: &Request<'_>) -> Result<(), Refusal> {
-    let size = need_number(request, attribute::POLICY_SIZE, "size")?;
-    TRANSFERS.lock().begin(request.port(), size)
+fn policy_begin(request: &Request<'_>) -> Result<(), Refusal> {
+    let size = request.need_u32(attr::policy::SIZE, "size")?;
+    TRANSFERS.lock().begin(request.port, size)
 }
 
 /// `policy-data`.
-pub(crate) fn policy_data(request: &Request<'_>) -> Result<(), Refusal> {
-    let offset = need_number(request, attribute::POLICY_OFFSET, "offset")?;
-    let data = need(request, attribute::POLICY_DATA, "data")?;
-    TRANSFERS.lock().data(request.port(), offset, data)
+fn policy_data(request: &Request<'_>) -> Result<(), Refusal> {
+    let offset = request.need_u32(attr::policy::OFFSET, "offset")?;
+    let data = request.need(attr::policy::DATA, "data")?;
+    TRANSFERS.lock().data(request.port, offset, data)
 }
 
-/// `policy-commit`; the version that is in force now. Closes the transaction in any case.
-pub(crate) fn policy_commit(request: &Request<'_>) -> Result<u64, Refusal> {
-    let transfer = TRANSFERS.lock().take(request.port());
+/// `policy-commit`. Replies with the active version. Closes the transaction in any case.
+fn policy_commit(request: &Request<'_>) -> Result<(), Refusal> {
+    // Allocated first, so that an installed policy is never reported as failed.
+    let mut reply = Message::reply_to(request.sender, operation::POLICY_COMMIT, SMALL)?;
+    let transfer = TRANSFERS.lock().take(request.port);
     let image = transfer.ok_or(Refusal::NoTransfer)?.complete()?;
-    let signature = need(request, attribute::POLICY_SIGNATURE, "signature")?;
+    let signature = request.need(attr::policy::SIGNATURE, "signature")?;
     let version = policy::install(image, signature)?;
     workload::assign_unit_sockets();
     revoke::revoke_forbidden();
     audit::policy_changed();
-    Ok(version)
+    reply.u64(attr::policy::VERSION, version);
+    Ok(reply.send_to(request.sender)?)
 }
 
 /// `policy-abort`.
-pub(crate) fn policy_abort(port: Port) -> Result<(), Refusal> {
-    let transfer = TRANSFERS.lock().take(port);
+fn policy_abort(request: &Request<'_>) -> Result<(), Refusal> {
+    let transfer = TRANSFERS.lock().take(request.port);
     transfer.map(drop).ok_or(Refusal::NoTransfer)
 }
 
@@ -291,20 +260,21 @@ pub(crate) fn policy_abort(port: Port) -> Result<(), Refusal> {
 pub(crate) fn port_released(port: Port) {
     let transfer = TRANSFERS.lock().take(port);
     drop(transfer);
+    batch::port_released(port);
 }
 
 /// `node-set`.
-pub(crate) fn node_set(request: &Request<'_>) -> Result<(), Refusal> {
-    let snid = need_node(request, attribute::NODE_SNID)?;
-    let (count, sent) = request.addresses();
-    if count as usize > MOST_ADDRESSES {
+fn node_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let snid = need_node(request, attr::node::SNID)?;
+    let count = request.all(attr::node::ADDRESS).count();
+    if count > MOST_ADDRESSES {
         return Err(Refusal::Addresses {
-            found: count,
+            found: count as u32,
             most: MOST_ADDRESSES,
         });
     }
     let mut addresses = KVec::new();
-    for bytes in sent {
+    for bytes in request.all(attr::node::ADDRESS).map(|it| it.payload) {
         let address = if let Ok(four) = <[u8; 4]>::try_from(bytes) {
             IpAddr::from(four)
         } else if let Ok(sixteen) = <[u8; 16]>::try_from(bytes) {
@@ -315,8 +285,8 @@ pub(crate) fn node_set(request: &Request<'_>) -> Result<(), Refusal> {
         addresses.push(address, GFP_KERNEL)?;
     }
     let key = match (
-        request.number(attribute::NODE_KEY_EPOCH),
-        request.array(attribute::NODE_TX_KEY),
+        request.u32(attr::node::KEY_EPOCH),
+        request.array(attr::node::TX_KEY),
     ) {
         (Some(epoch), Some(bytes)) => Some(Key {
             epoch,
@@ -340,22 +310,18 @@ pub(crate) fn node_set(request: &Request<'_>) -> Result<(), Refusal> {
 }
 
 /// `node-del`.
-pub(crate) fn node_del(request: &Request<'_>) -> Result<(), Refusal> {
-    let snid = need_node(request, attribute::NODE_SNID)?;
+fn node_del(request: &Request<'_>) -> Result<(), Refusal> {
+    let snid = need_node(request, attr::node::SNID)?;
     change_addresses(|map| map.delete_node(snid).map(|()| true))
 }
 
 /// `networks-set`.
-pub(crate) fn networks_set(request: &Request<'_>) -> Result<(), Refusal> {
-    let networks = request
-        .bytes(attribute::NETWORKS_NETWORKS)
-        .unwrap_or_default();
-    let unlisted = request
-        .bytes(attribute::NETWORKS_UNLISTED)
-        .unwrap_or_default();
-    let snid = match request.number(attribute::NETWORKS_SNID) {
+fn networks_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let networks = request.bytes(attr::networks::NETWORKS).unwrap_or_default();
+    let unlisted = request.bytes(attr::networks::UNLISTED).unwrap_or_default();
+    let snid = match request.u32(attr::networks::SNID) {
         None if unlisted.is_empty() => SnId::NONE,
-        _ => need_node(request, attribute::NETWORKS_SNID)?,
+        _ => need_node(request, attr::networks::SNID)?,
     };
     let kind = if snid.is_none() {
         Kind::Private
@@ -363,45 +329,45 @@ pub(crate) fn networks_set(request: &Request<'_>) -> Result<(), Refusal> {
         Kind::Routed
     };
     let mut list = List::new();
-    list.read(kind, networks, attribute::NETWORKS_NETWORKS)?;
-    list.read(Kind::Unlisted, unlisted, attribute::NETWORKS_UNLISTED)?;
+    list.read(kind, networks, attr::networks::NETWORKS)?;
+    list.read(Kind::Unlisted, unlisted, attr::networks::UNLISTED)?;
     change_addresses(|map| map.set_networks(snid, list))
 }
 
 /// `blocked-set`.
-pub(crate) fn blocked_set(request: &Request<'_>) -> Result<(), Refusal> {
-    let attr = attribute::NETWORKS_NETWORKS;
+fn blocked_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let attr = attr::networks::NETWORKS;
     let mut list = List::new();
     list.read(Kind::Blocked, request.bytes(attr).unwrap_or_default(), attr)?;
     change_addresses(|map| map.set_blocked(list))
 }
 
 /// `pods-set`.
-pub(crate) fn pods_set(request: &Request<'_>) -> Result<(), Refusal> {
-    let entries = request.bytes(attribute::PODS_ENTRIES).unwrap_or_default();
-    let stamp = need_number(request, attribute::PODS_STAMP, "stamp")?;
-    let prunes = request.number(attribute::PODS_PRUNE) == Some(1);
+fn pods_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let entries = request.bytes(attr::pods::ENTRIES).unwrap_or_default();
+    let stamp = request.need_u32(attr::pods::STAMP, "stamp")?;
+    let prunes = request.is_set(attr::pods::PRUNE);
     let mut map = nodes::MAP.lock();
     let pods = &mut map.as_mut().ok_or(Refusal::NoMemory)?.pods;
-    IS_SWEEP_DUE.fetch_or(pods.set(entries, stamp, prunes)?, Ordering::Release);
+    batch::note_change(pods.set(entries, stamp, prunes)?);
     Ok(())
 }
 
 /// `transport-set`.
-pub(crate) fn transport_set(request: &Request<'_>) -> Result<(), Refusal> {
-    match request.number(attribute::TRANSPORT_LABEL_OPTION) {
+fn transport_set(request: &Request<'_>) -> Result<(), Refusal> {
+    match request.u32(attr::transport::LABEL_OPTION) {
         Some(found) if !network::is_label_option(found) => {
             return Err(Refusal::LabelOption { found })
         }
         Some(number) => packet::set_label_option(number as u8),
         None => {}
     }
-    if let Some(fetches) = request.number(attribute::TRANSPORT_FETCHING) {
+    if let Some(fetches) = request.u32(attr::transport::FETCHING) {
         transit::set_fetching(fetches != 0).map_err(|_| Refusal::NoMemory)?;
     }
     for (attr, is_verified) in [
-        (attribute::TRANSPORT_VERIFIED, true),
-        (attribute::TRANSPORT_UNVERIFIED, false),
+        (attr::transport::VERIFIED, true),
+        (attr::transport::UNVERIFIED, false),
     ] {
         for bytes in request
             .bytes(attr)
@@ -412,7 +378,7 @@ pub(crate) fn transport_set(request: &Request<'_>) -> Result<(), Refusal> {
             transport::set_verified(SnId::from_u16(u16::from_ne_bytes(*bytes)), is_verified);
         }
     }
-    if let Some(probing) = request.number(attribute::TRANSPORT_PROBING) {
+    if let Some(probing) = request.u32(attr::transport::PROBING) {
         transport::set_probing(probing != 0);
     }
     state::changed();
@@ -420,61 +386,23 @@ pub(crate) fn transport_set(request: &Request<'_>) -> Result<(), Refusal> {
 }
 
 /// `hosts-set`.
-pub(crate) fn hosts_set(request: &Request<'_>) -> Result<(), Refusal> {
-    hosts::set(need(request, attribute::HOSTS_ENTRIES, "entries")?)
+fn hosts_set(request: &Request<'_>) -> Result<(), Refusal> {
+    hosts::set(request.need(attr::hosts::ENTRIES, "entries")?)
 }
 
 /// `dns-reset`.
-pub(crate) fn dns_reset(request: &Request<'_>) -> Result<(), Refusal> {
-    let streams = need(request, attribute::HOSTS_ENTRIES, "entries")?;
+fn dns_reset(request: &Request<'_>) -> Result<(), Refusal> {
+    let streams = request.need(attr::hosts::ENTRIES, "entries")?;
     revoke::reset_lookups(|id| streams.chunks(8).any(|it| it == id.to_ne_bytes()));
     Ok(())
 }
 
-/// One step of `node-get`: the node after `after`.
-pub(crate) fn node_next(after: u32) -> Option<genl::Node> {
-    nodes::MAP.lock().as_mut()?.next(after)
-}
-
 /// `key-set`.
-pub(crate) fn key_set(request: &Request<'_>) -> Result<(), Refusal> {
-    let epoch = need_number(request, attribute::KEY_EPOCH, "epoch")?;
+fn key_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let epoch = request.need_u32(attr::key::EPOCH, "epoch")?;
     let secret = request
-        .array(attribute::KEY_SECRET)
+        .array(attr::key::SECRET)
         .map(|bytes| Secret::new(*bytes));
-    let activate = request
-        .array(attribute::KEY_ACTIVE)
-        .is_some_and(|[active]| *active != 0);
+    let activate = request.is_set(attr::key::ACTIVE);
     change(|map| map.set_key(epoch, secret, activate))
-}
-
-/// `task-get`. Any context.
-pub(crate) fn task_get(task: TaskRef<'_>) -> ScId {
-    ptrmap::read(|held| tasks::scid(task, held))
-}
-
-/// `task-get` with `peer-of`: the zone that owns the other end of an AF_UNIX connection.
-pub(crate) fn peer_get(sock: net::SockRef<'_>) -> Option<ScId> {
-    sockets::owner_now(sock.unix_peer()?.sock())
-}
-
-/// `task-set`: all threads of the task's process. With `adopt` it has to be in the default zone, and its sockets follow.
-/// Rules then see its listening sockets under `port`, unless that is 0.
-pub(crate) fn task_set(task: TaskRef<'_>, scid: ScId, adopt: bool, port: u16) -> Result {
-    if adopt && (task_get(task) != ScId::DEFAULT || workload::holds_mptcp(task)) {
-        return Err(EBUSY);
-    }
-    if adopt {
-        shared::adopting(task, scid)?;
-    }
-    tasks::set_process(task, scid)?;
-    launch::forget(task);
-    containers::entered(task, scid);
-    identity::leave(task, scid);
-    let adopted = match adopt {
-        true => workload::adopt_sockets(task, scid, port),
-        false => Ok(()),
-    };
-    revoke::connections_of(task, scid);
-    adopted
 }

@@ -4,15 +4,18 @@
 //! a message that names the fault and the fix in the 79 bytes that netlink has for it.
 #![forbid(unsafe_code)]
 
+use crate::engine::netlink::numbers::{
+    config, container, hosts, key, node, policy, task, transport,
+};
 use crate::engine::release::ReleaseError;
 use crate::sys::errors;
-use crate::sys::genl::attribute::*;
 use core::{fmt, net::IpAddr};
 use kernel::prelude::*;
 
-/// Defines [`Refusal`] from rows of `fault => errno, attribute, message;`. The last two may use the fault's fields.
+/// Defines [`Refusal`] from rows of `fault => errno, attribute, message;`. These may use the fault's fields.
+/// A row that starts with `@quiet` is not logged.
 macro_rules! refusals {
-    ($($(#[$doc:meta])* $name:ident $({ $($field:ident: $type:ty),+ })?
+    ($($(#[$doc:meta])* $(@$quiet:ident)? $name:ident $({ $($field:ident: $type:ty),+ })?
         => $errno:expr, $attr:expr, $text:literal $(, $argument:expr)?;)+) => {
         /// A command that was not carried out. Nothing has changed.
         #[derive(Clone, Copy)]
@@ -22,8 +25,14 @@ macro_rules! refusals {
 
         impl Refusal {
             /// The errno that says it best.
+            #[allow(unused_variables, reason = "few rows take it from a field")]
             pub(crate) fn errno(&self) -> Error {
-                match self { $(Self::$name { .. } => $errno,)+ }
+                match *self { $(Self::$name $({ $($field),+ })? => $errno,)+ }
+            }
+
+            /// Whether it goes to the kernel log too. It does not if any process can cause it, or if clients expect it.
+            pub(crate) fn is_logged(&self) -> bool {
+                match self { $(Self::$name { .. } => stringify!($($quiet)?).is_empty(),)+ }
             }
 
             /// The attribute at fault, 0 if none is.
@@ -43,40 +52,46 @@ macro_rules! refusals {
 }
 
 refusals! {
+    /// An error of the kernel, which has no message.
+    @quiet Errno { error: Error } => error, 0, "";
+    @quiet NotAdmin => EPERM, 0, "needs CAP_MAC_ADMIN in the initial user namespace: run as root";
+    @quiet NotManager => EPERM, 0, "only a signed smd may manage this node: reinstall the signed package dsi";
+    @quiet Frozen => EAGAIN, 0, "the module is being replaced: try again";
+
     Missing { attr: u16, name: &'static str } => EINVAL, attr, "missing required attribute {name}";
     NoMemory => ENOMEM, 0, "the kernel is out of memory: try again";
     SnidRange { attr: u16, found: u32 } => EINVAL, attr, "invalid SnID {found}: use 1 to 65535";
-    ClusterInForce => EBUSY, CONFIG_CLUSTER, "cluster differs from the active policy's: reload dsm to change it";
-    AnchorTaken => EBUSY, CONFIG_ANCHOR, "a different anchor is already loaded: reload dsm to change it";
-    NoEcdsa => EINVAL, CONFIG_ANCHOR, "the kernel lacks ECDSA P-256: run modprobe ecdsa_generic";
-    AnchorUnusable { error: i32 } => EINVAL, CONFIG_ANCHOR,
+    ClusterInForce => EBUSY, config::CLUSTER, "cluster differs from the active policy's: reload dsm to change it";
+    AnchorTaken => EBUSY, config::ANCHOR, "a different anchor is already loaded: reload dsm to change it";
+    NoEcdsa => EINVAL, config::ANCHOR, "the kernel lacks ECDSA P-256: run modprobe ecdsa_generic";
+    AnchorUnusable { error: i32 } => EINVAL, config::ANCHOR,
         "anchor is not a usable X.509 certificate (error {error}): send it in DER";
     /// The policy needs measurements of programs, and the kernel cannot make them.
     NoIma => errors::not_supported(), 0, "signed or pinned programs need IMA: boot with CONFIG_IMA and ima_hash=sha256";
-    UnknownPhase { found: u32 } => EINVAL, CONFIG_PHASE, "unknown phase {found}: use 0 to 3, or load a newer dsm";
+    UnknownPhase { found: u32 } => EINVAL, config::PHASE, "unknown phase {found}: use 0 to 3, or load a newer dsm";
 
-    ImageSize { found: u32, most: usize } => EFBIG, POLICY_SIZE, "invalid image size {found}: use 1 to {most} bytes";
+    ImageSize { found: u32, most: usize } => EFBIG, policy::SIZE, "invalid image size {found}: use 1 to {most} bytes";
     Transfers { most: usize } => ENOSPC, 0, "{most} policy transactions are already open: wait or close their sockets";
     NoTransfer => ENOENT, 0, "no policy transaction is open on this socket: send policy-begin first";
-    ChunkOffset { found: u32, next: usize } => EINVAL, POLICY_OFFSET,
+    ChunkOffset { found: u32, next: usize } => EINVAL, policy::OFFSET,
         "chunk at offset {found}, expected {next}: send chunks in order";
-    ChunkBeyond { end: usize, size: usize } => EINVAL, POLICY_DATA,
+    ChunkBeyond { end: usize, size: usize } => EINVAL, policy::DATA,
         "chunk ends at {end}, image size is {size}: fix policy-begin's size";
     Incomplete { have: usize, size: usize } => EINVAL, 0, "incomplete image, {have} of {size} bytes: send the rest before commit";
     NoAnchor => of(ENOKEY), 0, "no policy anchor is loaded: use insmod anchor= or config-set anchor";
     NoCluster => EINVAL, 0, "the node has no cluster: set it with config-set first";
-    SignatureWrong => of(EKEYREJECTED), POLICY_SIGNATURE,
+    SignatureWrong => of(EKEYREJECTED), policy::SIGNATURE,
         "signature does not match the image: sign these exact bytes with -noattr";
-    SignatureForeign => of(ENOKEY), POLICY_SIGNATURE, "signer is not trusted by this node: sign with a current signer's key";
-    SignatureUnreadable { error: i32 } => errors::bad_message(), POLICY_SIGNATURE,
+    SignatureForeign => of(ENOKEY), policy::SIGNATURE, "signer is not trusted by this node: sign with a current signer's key";
+    SignatureUnreadable { error: i32 } => errors::bad_message(), policy::SIGNATURE,
         "signature is not usable CMS in DER (error {error}): sign detached, binary";
-    SignatureBrings => errors::bad_message(), POLICY_SIGNATURE,
+    SignatureBrings => errors::bad_message(), policy::SIGNATURE,
         "signature contains certificates, which are not trusted: sign with -nocerts";
-    SignaturesFew { count: usize, needed: usize } => of(ENOKEY), POLICY_SIGNATURE,
+    SignaturesFew { count: usize, needed: usize } => of(ENOKEY), policy::SIGNATURE,
         "only {count} of {needed} required signatures: have more signers sign it";
-    Signers { offset: usize, expected: &'static str } => errors::bad_message(), POLICY_DATA,
+    Signers { offset: usize, expected: &'static str } => errors::bad_message(), policy::DATA,
         "signer set, byte {offset}: expected {expected}";
-    SignersNotNext { found: u64, in_force: u64 } => of(ESTALE), POLICY_DATA,
+    SignersNotNext { found: u64, in_force: u64 } => of(ESTALE), policy::DATA,
         "signer set version {found} does not follow current version {in_force}: send the next one";
     /// The image is no valid one. The fix comes first: what does not fit may then be cut off.
     Image { offset: usize, expected: &'static str, found: u64 } => errors::bad_message(), 0,
@@ -101,41 +116,61 @@ refusals! {
     UnverifiedProgram => of(EKEYREJECTED), 0, "the program is neither signed nor pinned for this zone: sign or pin it";
     OtherPolicy { found: u64, active: u64 } => of(ESTALE), 0, "the answer follows policy {found}, but {active} is active";
     NoContainerZone { found: u32 } => EINVAL, 0, "the policy selects no container for ScID {found}";
+    @quiet NoQuestion => ENOENT, container::ID, "no process waits for this answer";
 
-    Hosts { most: usize } => ENOSPC, HOSTS_ENTRIES, "the table of host names is full ({most} addresses): remove some first";
-    HostsLength { found: usize, each: usize } => EINVAL, HOSTS_ENTRIES, "invalid length {found}: an entry has {each} bytes";
+    @quiet NoProcess { pid: u32 } => ESRCH, task::PID, "no process has pid {pid} in your pid namespace";
+    @quiet NoPeer => of(ENOTCONN), task::PEER_OF, "peer-of is not a connected AF_UNIX stream socket";
+    @quiet ProcessScid { found: u32 } => EINVAL, task::SCID, "invalid process ScID {found}: use 1 to 4294967294";
+    @quiet KernelThread => EINVAL, task::PID, "a kernel thread always has ScID 0: specify the pid of a process";
+    @quiet NoTaskMemory => ENOMEM, 0, "out of memory for the task's entry: try again";
+    @quiet SharedMemory => EBUSY, 0, "another process shares its memory (vfork): terminate that process first";
+    @quiet NotAdoptable => EBUSY, 0, "only a process in the default zone without MPTCP sockets can be adopted";
+    @quiet Traced => EBUSY, 0, "the process is being traced or profiled: detach strace, gdb or perf first";
+
+    @quiet Levels => EINVAL, 0, "send a level from 0 to 3, and at most 64 pairs of a ScID and a level";
+    @quiet CaptureTarget => EINVAL, 0, "specify a ScID from 2 on, and the port of a netlink socket";
+    @quiet CaptureRunning => EBUSY, 0, "another capture is running on this node: wait for its end";
+
+    Hosts { most: usize } => ENOSPC, hosts::ENTRIES, "the table of host names is full ({most} addresses): remove some first";
+    HostsLength { found: usize, each: usize } => EINVAL, hosts::ENTRIES, "invalid length {found}: an entry has {each} bytes";
 
     Nodes { most: usize } => ENOSPC, 0, "the node map is full ({most} nodes): remove one with node-del";
-    Addresses { found: u32, most: usize } => ENOSPC, NODE_ADDRESS, "too many addresses ({found}): a node can have at most {most}";
-    AddressLength { found: usize } => of(EAFNOSUPPORT), NODE_ADDRESS,
+    Addresses { found: u32, most: usize } => ENOSPC, node::ADDRESS, "too many addresses ({found}): a node can have at most {most}";
+    AddressLength { found: usize } => of(EAFNOSUPPORT), node::ADDRESS,
         "invalid address length {found}: use 4 bytes for IPv4, 16 for IPv6";
-    AddressUnusable { address: IpAddr } => EINVAL, NODE_ADDRESS, "invalid node address {address}: use a unicast address";
-    AddressTwice { address: IpAddr } => EINVAL, NODE_ADDRESS, "duplicate address {address}: send it once";
-    AddressTaken { address: IpAddr, snid: u32 } => EEXIST, NODE_ADDRESS,
+    AddressUnusable { address: IpAddr } => EINVAL, node::ADDRESS, "invalid node address {address}: use a unicast address";
+    AddressTwice { address: IpAddr } => EINVAL, node::ADDRESS, "duplicate address {address}: send it once";
+    AddressTaken { address: IpAddr, snid: u32 } => EEXIST, node::ADDRESS,
         "address {address} belongs to node {snid}: remove it there first";
     Networks { attr: u16, found: usize, most: usize } => ENOSPC, attr, "too many networks ({found}): the limit is {most}";
     NetworkInvalid { attr: u16, index: usize } => EINVAL, attr,
         "network {index} is invalid: send a prefix without host bits, and its length";
-    LabelOption { found: u32 } => EINVAL, TRANSPORT_LABEL_OPTION,
+    LabelOption { found: u32 } => EINVAL, transport::LABEL_OPTION,
         "labels cannot use option {found}: choose a number from 153 to 255";
-    UnknownNode { snid: u32 } => ENOENT, NODE_SNID, "node {snid} is not in the node map: list nodes with node-get";
-    NewNodeWithoutAddress { snid: u32 } => EINVAL, NODE_ADDRESS, "node {snid} is new: send its addresses too";
-    KeyWithoutEpoch => EINVAL, NODE_KEY_EPOCH, "tx-key without key-epoch: send both";
-    EpochWithoutKey => EINVAL, NODE_TX_KEY, "key-epoch without tx-key: send both";
-    OwnKey => EINVAL, NODE_TX_KEY, "the key for this node itself is derived: omit tx-key";
+    UnknownNode { snid: u32 } => ENOENT, node::SNID, "node {snid} is not in the node map: list nodes with node-get";
+    NewNodeWithoutAddress { snid: u32 } => EINVAL, node::ADDRESS, "node {snid} is new: send its addresses too";
+    KeyWithoutEpoch => EINVAL, node::KEY_EPOCH, "tx-key without key-epoch: send both";
+    EpochWithoutKey => EINVAL, node::TX_KEY, "key-epoch without tx-key: send both";
+    OwnKey => EINVAL, node::TX_KEY, "the key for this node itself is derived: omit tx-key";
 
     EpochZero { attr: u16 } => EINVAL, attr, "invalid key epoch 0: epochs start at 1";
     EpochOld { attr: u16, found: u32, oldest: u32 } => of(ESTALE), attr,
         "key epoch {found} is older than the oldest kept, {oldest}: use a later one";
     EpochClash { attr: u16, found: u32, other: u32 } => EEXIST, attr,
         "key epoch {found} collides with {other} in labels: use the next one";
-    EpochUnknown { found: u32 } => ENOENT, KEY_EPOCH, "key epoch {found} has no secret: send the secret with active";
-    KeyWithoutEffect => EINVAL, KEY_SECRET, "neither secret nor active=1 is set: send at least one";
+    EpochUnknown { found: u32 } => ENOENT, key::EPOCH, "key epoch {found} has no secret: send the secret with active";
+    KeyWithoutEffect => EINVAL, key::SECRET, "neither secret nor active=1 is set: send at least one";
 }
 
 impl From<kernel::alloc::AllocError> for Refusal {
     fn from(_: kernel::alloc::AllocError) -> Self {
         Self::NoMemory
+    }
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        Self::Errno { error }
     }
 }
 
@@ -146,6 +181,7 @@ fn of(number: i32) -> Error {
 const ENOKEY: i32 = 126;
 const EKEYREJECTED: i32 = 129;
 const ESTALE: i32 = 116;
+const ENOTCONN: i32 = 107;
 const EAFNOSUPPORT: i32 = 97;
 
 /// The positive errnos of the kernel's key code that a refusal tells apart.

@@ -3,9 +3,7 @@
 //! The calls for rules by host name.
 
 use super::define::entries;
-use super::records::hand_over;
 use crate::hooks::packets::incoming;
-use crate::state::hosts;
 use crate::sys::bindings;
 use crate::sys::net::SockRef;
 use crate::sys::packet::Incoming;
@@ -17,10 +15,5 @@ entries! {
         // holds the RCU read lock.
         let (sock, packet, reply, held) = unsafe { (SockRef::from_raw(sk), Incoming::from_raw(sk, skb, &*read), &mut *reply, Held::assume()) };
         incoming::dns_reply(sock, &packet.packet(), &held).map(|ends| *reply = ends.0).is_some()
-    }
-
-    fn dsm_nl_on_hosts(bytes: *mut *mut u8) -> isize {
-        // SAFETY: the pointer is the shim's, valid for the call.
-        hand_over(hosts::list(), unsafe { &mut *bytes })
     }
 }

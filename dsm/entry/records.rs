@@ -1,58 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The commands that return records, and the calls that feed the records and a capture.
+//! The calls that feed the records and a capture.
 
 use super::define::entries;
 use crate::engine::packet::Headers;
 use crate::engine::tag::Tag;
 use crate::engine::ScId;
 use crate::hooks::packets::{tag, unanswered};
-use crate::netlink::records;
-use crate::state::{self, levels, sockets, tasks};
+use crate::state::{levels, sockets, tasks};
 use crate::sys::bindings;
 use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
-use kernel::{alloc::KVVec, ffi::c_int, prelude::*};
-
-/// Hands a reply over to the shim, which frees it with `kvfree` unless it is empty.
-pub(super) fn hand_over(reply: Result<KVVec<u64>>, bytes: &mut *mut u8) -> isize {
-    match reply {
-        Ok(words) if words.is_empty() => 0,
-        Ok(words) => {
-            let (start, len, _) = words.into_raw_parts();
-            *bytes = start.cast();
-            (len * size_of::<u64>()) as isize
-        }
-        Err(error) => error.to_errno() as isize,
-    }
-}
 
 entries! {
-    fn dsm_nl_on_records(bytes: *mut *mut u8) -> isize {
-        // SAFETY: the pointer is the shim's, valid for the call.
-        hand_over(Ok(records::take()), unsafe { &mut *bytes })
-    }
-
-    fn dsm_nl_on_denial(attributes: *const u8, len: u32, count: u64) -> bool {
-        // SAFETY: they are in the shim's message, which outlives the call.
-        state::records::add_denial(unsafe { core::slice::from_raw_parts(attributes, len as usize) }, count)
-    }
-
-    fn dsm_nl_on_sockets(bytes: *mut *mut u8) -> isize {
-        // SAFETY: as above.
-        hand_over(records::sockets(), unsafe { &mut *bytes })
-    }
-
-    fn dsm_nl_on_levels(level: u32, zones: *const u8, len: u32) -> c_int {
-        let zones = match len {
-            0 => &[],
-            // SAFETY: the payload of the request's attribute, which outlives the call.
-            len => unsafe { core::slice::from_raw_parts(zones, len as usize) },
-        };
-        levels::set(level, zones).map_or_else(|error| error.to_errno(), |()| 0)
-    }
-
     fn dsm_on_unanswered(skb: *const bindings::sk_buff, bytes: *const u8, len: u32, ipv4: bool, filtered: bool, word: u64) {
         // SAFETY: the shim's copy of the packet's first bytes outlives the call, and the shim holds the RCU read lock.
         let (bytes, held) = unsafe { (core::slice::from_raw_parts(bytes, len as usize), Held::assume()) };

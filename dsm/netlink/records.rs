@@ -1,15 +1,46 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! `records-take` and `socket-get`. Process context; both sleep.
+//! The commands that observe the node: `records-take`, `socket-get`, `levels-set` and `capture-start`. They sleep.
 
+use super::request::Request;
+use crate::engine::netlink::numbers as attr;
 use crate::engine::records::kind;
 use crate::engine::{Peer, ScId, SnId};
-use crate::state::{associations, nodes, records, sockets};
+use crate::refusal::Refusal;
+use crate::state::{associations, levels, nodes, records, sockets};
 use crate::sys::records::{describe_sctp, describe_socket};
 use crate::sys::sync::{lock, ptrmap};
 use crate::sys::{bindings::dsm_socket_info, clock};
 use core::net::Ipv6Addr;
 use kernel::{alloc::KVVec, prelude::*};
+
+/// The most bytes of a packet that a capture copies. An attribute holds less than 64 KiB.
+const MOST_SNAP_LENGTH: u32 = 65000;
+
+/// `levels-set`.
+pub(super) fn levels_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let level = request.need_u32(attr::levels::LEVEL, "level")?;
+    let zones = request.bytes(attr::levels::ZONES).unwrap_or_default();
+    levels::set(level, zones).map_err(|_| Refusal::Levels)
+}
+
+/// `capture-start`.
+pub(super) fn capture_start(request: &Request<'_>) -> Result<(), Refusal> {
+    let zone = ScId(request.need_u32(attr::capture::SCID, "scid or port")?);
+    let receiver = request.need_u32(attr::capture::PORT, "scid or port")?;
+    // The kernel's sockets carry the tunnels of all zones, and the management's carry keys. Port 0 is the kernel.
+    if zone == ScId::KERNEL || zone == ScId::MANAGEMENT || receiver == 0 || request.port.id == 0 {
+        return Err(Refusal::CaptureTarget);
+    }
+    let snap_length = match request.u32(attr::capture::SNAP_LENGTH) {
+        None | Some(0) => MOST_SNAP_LENGTH,
+        Some(length) => length.min(MOST_SNAP_LENGTH),
+    };
+    match request.sender.start_capture(receiver, zone, snap_length) {
+        Err(error) if error == EBUSY => Err(Refusal::CaptureRunning),
+        result => Ok(result?),
+    }
+}
 
 /// `records-take`.
 pub(crate) fn take() -> KVVec<u64> {

@@ -10,6 +10,7 @@ pub(crate) mod handover;
 
 use super::pods::{self, Pods};
 use super::{snid_map::SnIdMap, snid_set::SnIdSet};
+use crate::engine::netlink::numbers as attr;
 use crate::engine::{label, Peer, ScId, SnId};
 use crate::refusal::Refusal;
 use crate::state::keys::{Key, Keys, Ring};
@@ -19,12 +20,7 @@ use crate::sys::sync::{
     ptrmap::Held,
     rcu::{Prepared, RcuMap, Writer},
 };
-use crate::sys::{
-    audit,
-    genl::{self, attribute},
-    prf::KernelPrf,
-    secret::Secret,
-};
+use crate::sys::{prf::KernelPrf, secret::Secret};
 use crate::text::Text;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -41,8 +37,7 @@ pub(crate) static MAP: Guarded<lock::NODES, Option<Map>> = Guarded::new(&lock::N
 /// The most nodes that the module can keep track of.
 pub(crate) const MOST_NODES: usize = SnId::MAX as usize;
 /// The most addresses that one node can have.
-pub(crate) const MOST_ADDRESSES: usize = genl::MOST_ADDRESSES;
-const _: () = assert!(MOST_ADDRESSES == crate::engine::network::ENTRY_ADDRESSES);
+pub(crate) const MOST_ADDRESSES: usize = crate::engine::network::ENTRY_ADDRESSES;
 
 /// 127.0.0.1. The table of node addresses uses this one entry for all of 127.0.0.0/8.
 const LOOPBACK: u32 = 0x7F00_0001;
@@ -499,7 +494,7 @@ impl Map {
         let before = self.nodes.get(snid);
         let mut keys = before.map_or(Keys::none(), |record| record.keys.duplicate());
         if let Some(key) = request.key {
-            keys.set(key, self.ring.active, attribute::NODE_KEY_EPOCH)?;
+            keys.set(key, self.ring.active, attr::node::KEY_EPOCH)?;
         }
         let addresses = match (request.addresses, before) {
             (Some(addresses), _) => addresses,
@@ -599,8 +594,8 @@ impl Map {
         Ok(())
     }
 
-    /// Describes the node with the lowest SnID above `after`, for a netlink dump.
-    pub(crate) fn next(&mut self, after: u32) -> Option<genl::Node> {
+    /// The SnID, addresses and key epoch of the node with the lowest SnID above `after`, for a netlink dump.
+    pub(crate) fn next(&mut self, after: u32) -> Option<(SnId, &[IpAddr], Option<u32>)> {
         let (snid, record) = self
             .nodes
             .iter_from(SnId::node(after.checked_add(1)?)?)
@@ -611,17 +606,7 @@ impl Map {
             &record.keys
         };
         let key = keys.best(self.ring.active);
-        let mut shown = genl::Node {
-            snid: snid.get(),
-            n_addresses: record.addresses.len().min(MOST_ADDRESSES) as u32,
-            has_key: key.is_some(),
-            key_epoch: key.map_or(0, |key| key.epoch),
-            ..Default::default()
-        };
-        for (to, from) in shown.address.iter_mut().zip(record.addresses.iter()) {
-            *to = audit::address(*from);
-        }
-        Some(shown)
+        Some((snid, &record.addresses, key.map(|key| key.epoch)))
     }
 
     /// Performs one or both steps of a key rotation: stores the secret from which the keys for
@@ -639,7 +624,7 @@ impl Map {
         match secret {
             Some(secret) => {
                 let key = Key { epoch, secret };
-                ring.secrets.set(key, ring.active, attribute::KEY_EPOCH)?;
+                ring.secrets.set(key, ring.active, attr::key::EPOCH)?;
             }
             None if !activate => return Err(Refusal::KeyWithoutEffect),
             None => {}

@@ -6,11 +6,11 @@
 //! may depend on it. Each lookup therefore marks its address, and a change checks that mark.
 
 use crate::counters::{self, Event};
+use crate::engine::netlink::numbers as attr;
 use crate::engine::network::MAX_CLUSTER_PODS;
 use crate::engine::outside::Address;
 use crate::engine::SnId;
 use crate::refusal::Refusal;
-use crate::sys::genl::attribute;
 use crate::sys::handover::{kind, Sink};
 use crate::sys::sync::ptrmap::{resched, Held};
 use crate::sys::sync::rcu::{Key as _, Prepared, RcuMap, Writer};
@@ -90,7 +90,7 @@ impl Pods {
         stamp: u32,
         prunes: bool,
     ) -> Result<bool, Refusal> {
-        let attr = attribute::PODS_ENTRIES;
+        let attr = attr::pods::ENTRIES;
         // Each address with its new node, and with its entry unless it is removed.
         let mut changes = KVVec::new();
         if prunes {

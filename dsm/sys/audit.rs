@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What the audit needs of the kernel: rate limits, time, the current process, the multicast
-//! group. Any context but NMI.
+//! What the audit needs of the kernel: rate limits, time and the current process.
+//! Any context but NMI.
 
-use super::bindings::{self, dsm_nl_address, dsm_nl_blob, dsm_nl_event};
+use super::bindings;
 use crate::engine::{AuditClass, Peer, Phase, Reason, ScId, SnId};
 use core::net::IpAddr;
 
@@ -78,22 +78,12 @@ pub(crate) enum Origin {
 }
 
 /// Name of a process, zero-padded.
-pub(crate) type Comm = [u8; bindings::DSM_NL_COMM as usize];
+pub(crate) type Comm = [u8; bindings::DSM_COMM_LEN as usize];
 
-/// Sets up the rate limits, and draws what tells this load of the module from another. For the module's
-/// init, before anything is denied.
+/// Sets up the rate limits. For the module's init, before anything is denied.
 pub(crate) fn init() {
     // SAFETY: init is the only caller, and nothing asks yet.
-    unsafe {
-        bindings::dsm_audit_init();
-        bindings::dsm_nl_draw_instance();
-    }
-}
-
-/// What tells this load of the module from another. Any context.
-pub(crate) fn instance() -> u64 {
-    // SAFETY: any context; written by init alone.
-    unsafe { bindings::dsm_nl_instance() }
+    unsafe { bindings::dsm_audit_init() };
 }
 
 /// Whether one more denial of this kind, from there, is logged, and whether it is sent. It
@@ -129,7 +119,7 @@ pub(crate) fn held(channel: Channel) -> u64 {
 /// Id and name of the current process.
 pub(crate) fn current() -> (u32, Comm) {
     let mut comm = Comm::default();
-    // SAFETY: `comm` holds DSM_NL_COMM bytes.
+    // SAFETY: `comm` holds DSM_COMM_LEN bytes.
     let pid = unsafe { bindings::dsm_audit_current(comm.as_mut_ptr()) };
     (pid, comm)
 }
@@ -138,85 +128,4 @@ pub(crate) fn current() -> (u32, Comm) {
 pub(crate) fn now() -> u64 {
     // SAFETY: any context.
     unsafe { bindings::dsm_audit_now() }
-}
-
-fn blob(text: &str) -> dsm_nl_blob {
-    dsm_nl_blob {
-        data: text.as_ptr(),
-        len: text.len() as u32,
-    }
-}
-
-/// An address in network order, and its length.
-pub(crate) fn address(address: IpAddr) -> dsm_nl_address {
-    let mut to = dsm_nl_address::default();
-    match address {
-        IpAddr::V4(address) => {
-            let [a, b, c, d] = address.octets();
-            to.bytes = [a, b, c, d, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-            to.len = 4;
-        }
-        IpAddr::V6(address) => {
-            to.bytes = address.octets();
-            to.len = 16;
-        }
-    }
-    to
-}
-
-/// Records a denial for the manager, and sends it to the listeners. False if there is no memory for its event.
-pub(crate) fn send_denial(
-    id: u64,
-    denial: &Denial<'_>,
-    path: &str,
-    by: By,
-    suppressed: u64,
-) -> bool {
-    let event = dsm_nl_event {
-        id,
-        time_ns: now(),
-        policy_version: by.version,
-        phase: by.phase.number(),
-        suppressed,
-        reason: denial.reason.number(),
-        class: denial.class.number(),
-        sscid: denial.source.scid.0,
-        ssnid: denial.source.snid.get(),
-        tscid: denial.target.scid.0,
-        tsnid: denial.target.snid.get(),
-        pid: denial.pid,
-        rule: denial.rule,
-        enforced: denial.enforced,
-        protocol: denial.protocol,
-        saddr: address(denial.saddr),
-        daddr: address(denial.daddr),
-        sport: denial.sport,
-        dport: denial.dport,
-        comm: denial.comm,
-        permission: blob(denial.permission),
-        hook: blob(denial.hook),
-        path: blob(path),
-        ..Default::default()
-    };
-    // SAFETY: the event and the text that it points at are valid for the call.
-    unsafe { bindings::dsm_nl_send_denial(&event) == 0 }
-}
-
-/// Tells those who listen that another policy is in force.
-pub(crate) fn send_policy_changed(id: u64, mode: u32, version: u64) {
-    let event = dsm_nl_event {
-        id,
-        time_ns: now(),
-        policy_version: version,
-        mode,
-        ..Default::default()
-    };
-    // SAFETY: the event is valid for the call.
-    unsafe { bindings::dsm_nl_send_policy_changed(&event) };
-}
-
-/// Continues a predecessor's instance.
-pub(crate) fn inherit_instance(instance: u64) {
-    // SAFETY: called during the module's init, before any hook or command reads it.
-    unsafe { bindings::dsm_nl_inherit_instance(instance) };
 }

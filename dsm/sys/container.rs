@@ -41,3 +41,9 @@ pub(crate) fn ask_manager(cgroup: &[u8], _inside: &Sleeper) -> Option<ScId> {
     let zone = ScId(unsafe { bindings::dsm_container_ask(cgroup.as_ptr(), cgroup.len()) });
     (zone != ScId::KERNEL).then_some(zone)
 }
+
+/// Wakes the process that waits for the answer to a question. False if none does.
+pub(crate) fn answer(id: u64, zone: ScId) -> bool {
+    // SAFETY: called in process context.
+    unsafe { bindings::dsm_question_answer(id, zone.0) }
+}

@@ -1,108 +1,146 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The registration of the netlink family, its requests, and the numbers of its attributes.
+//! The registration of the netlink family, and the senders of its requests.
+
+pub(crate) mod message;
 
 use super::bindings;
+use crate::engine::netlink::commands::Command;
+use crate::engine::ScId;
+use crate::text::Text;
+use core::{fmt, marker::PhantomData, ptr};
+use kernel::error::to_result;
+use kernel::prelude::*;
+use kernel::str::CStrExt;
 
-/// Addresses that one node may have.
-pub(crate) const MOST_ADDRESSES: usize = bindings::DSM_NL_ADDRESSES as usize;
+/// Bytes of text that fit into an extended acknowledgement: `NETLINK_MAX_FMTMSG_LEN` without the terminating zero.
+const ERROR_TEXT: usize = 79;
 
-/// The numbers of attributes that commands read and refusals name.
-pub(crate) mod attribute {
-    use super::bindings as b;
+/// The family, while it is registered and commands arrive.
+pub(crate) struct Registration(());
 
-    pub(crate) const CONFIG_SNID: u16 = b::DSI_A_CONFIG_SNID as u16;
-    pub(crate) const CONFIG_CLUSTER: u16 = b::DSI_A_CONFIG_CLUSTER as u16;
-    pub(crate) const CONFIG_ANCHOR: u16 = b::DSI_A_CONFIG_ANCHOR as u16;
-    pub(crate) const CONFIG_PHASE: u16 = b::DSI_A_CONFIG_PHASE as u16;
-    pub(crate) const CONFIG_GUARD_METADATA: u16 = b::DSI_A_CONFIG_GUARD_METADATA as u16;
-    pub(crate) const POLICY_SIZE: u16 = b::DSI_A_POLICY_SIZE as u16;
-    pub(crate) const POLICY_OFFSET: u16 = b::DSI_A_POLICY_OFFSET as u16;
-    pub(crate) const POLICY_DATA: u16 = b::DSI_A_POLICY_DATA as u16;
-    pub(crate) const POLICY_SIGNATURE: u16 = b::DSI_A_POLICY_SIGNATURE as u16;
-    pub(crate) const NODE_SNID: u16 = b::DSI_A_NODE_SNID as u16;
-    pub(crate) const NODE_ADDRESS: u16 = b::DSI_A_NODE_ADDRESS as u16;
-    pub(crate) const NODE_KEY_EPOCH: u16 = b::DSI_A_NODE_KEY_EPOCH as u16;
-    pub(crate) const NODE_TX_KEY: u16 = b::DSI_A_NODE_TX_KEY as u16;
-    pub(crate) const PODS_ENTRIES: u16 = b::DSI_A_PODS_ENTRIES as u16;
-    pub(crate) const PODS_STAMP: u16 = b::DSI_A_PODS_STAMP as u16;
-    pub(crate) const PODS_PRUNE: u16 = b::DSI_A_PODS_PRUNE as u16;
-    pub(crate) const NETWORKS_SNID: u16 = b::DSI_A_NETWORKS_SNID as u16;
-    pub(crate) const NETWORKS_NETWORKS: u16 = b::DSI_A_NETWORKS_NETWORKS as u16;
-    pub(crate) const NETWORKS_UNLISTED: u16 = b::DSI_A_NETWORKS_UNLISTED as u16;
-    pub(crate) const TRANSPORT_LABEL_OPTION: u16 = b::DSI_A_TRANSPORT_LABEL_OPTION as u16;
-    pub(crate) const TRANSPORT_PROBING: u16 = b::DSI_A_TRANSPORT_PROBING as u16;
-    pub(crate) const TRANSPORT_VERIFIED: u16 = b::DSI_A_TRANSPORT_VERIFIED as u16;
-    pub(crate) const TRANSPORT_UNVERIFIED: u16 = b::DSI_A_TRANSPORT_UNVERIFIED as u16;
-    pub(crate) const TRANSPORT_FETCHING: u16 = b::DSI_A_TRANSPORT_FETCHING as u16;
-    pub(crate) const HOSTS_ENTRIES: u16 = b::DSI_A_HOSTS_ENTRIES as u16;
-    pub(crate) const KEY_EPOCH: u16 = b::DSI_A_KEY_EPOCH as u16;
-    pub(crate) const KEY_SECRET: u16 = b::DSI_A_KEY_SECRET as u16;
-    pub(crate) const KEY_ACTIVE: u16 = b::DSI_A_KEY_ACTIVE as u16;
-}
-
-/// The reply to `status-get`, without the hooks and the counters.
-pub(crate) type Status = bindings::dsm_nl_status;
-/// A node as `node-get` shows it.
-pub(crate) type Node = bindings::dsm_nl_node;
-
-/// A netlink socket, by what is unique about it while it is open: its network namespace, and its port id in there.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Port(usize, u32);
-
-impl From<bindings::dsm_nl_port> for Port {
-    fn from(port: bindings::dsm_nl_port) -> Self {
-        Self(port.net as usize, port.portid)
+impl Registration {
+    /// Registers every operation that has a [`Command`]. For the module's init, once.
+    pub(crate) fn new() -> Result<Self> {
+        for operation in 0..=u8::MAX {
+            declare(operation, false, Command::of_request(operation))?;
+            declare(operation, true, Command::of_dump(operation))?;
+        }
+        // SAFETY: process context without locks, once; the init has set up what commands use.
+        to_result(unsafe { bindings::dsm_nl_register() })?;
+        Ok(Self(()))
     }
 }
 
-/// A command's attributes. Their lengths have been checked against its policy in `genl.c`.
-pub(crate) struct Request<'a>(&'a bindings::dsm_nl_request);
+impl Drop for Registration {
+    fn drop(&mut self) {
+        // SAFETY: `new` came first. Process context without locks.
+        unsafe { bindings::dsm_nl_unregister() };
+    }
+}
 
-impl<'a> Request<'a> {
+/// Adds a command, if there is one, to the family before its registration.
+fn declare(operation: u8, is_dump: bool, command: Option<Command>) -> Result {
+    let Some(command) = command else {
+        return Ok(());
+    };
+    // SAFETY: called by the module's init, before the registration. The shim checks its table's bounds.
+    to_result(unsafe { bindings::dsm_nl_add_operation(operation, is_dump) })?;
+    for (number, format) in command.schema {
+        let (min, max) = format.range.unwrap_or((0, 0));
+        // SAFETY: as above.
+        to_result(unsafe { bindings::dsm_nl_add_attribute(*number, format.width, min, max) })?;
+    }
+    Ok(())
+}
+
+/// Identifies a netlink socket while it is open.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Port {
+    /// The address of its network namespace.
+    pub(crate) net: usize,
+    /// Its port id in that namespace. 0 is the kernel.
+    pub(crate) id: u32,
+}
+
+/// The sender of the request that the running task is handling.
+pub(crate) struct Sender<'a> {
+    info: *const bindings::genl_info,
+    request: *const bindings::sk_buff,
+    call: PhantomData<&'a ()>,
+}
+
+/// The attribute that an error is about.
+pub(crate) enum Culprit<'a> {
+    /// None in particular.
+    None,
+    /// The one at the start of these bytes of the request.
+    At(&'a [u8]),
+    /// The one with this number, which the request lacks.
+    Missing(u16),
+}
+
+impl Sender<'_> {
     /// # Safety
     ///
-    /// `genl.c` has made it of a message that outlives `'a`.
-    pub(crate) unsafe fn from_raw(raw: &'a bindings::dsm_nl_request) -> Self {
-        Self(raw)
+    /// Both belong to a request whose `doit` or `start` callback runs as long as the value lives.
+    pub(crate) unsafe fn from_raw(
+        info: *const bindings::genl_info,
+        request: *const bindings::sk_buff,
+    ) -> Self {
+        Self {
+            info,
+            request,
+            call: PhantomData,
+        }
     }
 
-    fn payload(blob: &'a bindings::dsm_nl_blob) -> Option<&'a [u8]> {
-        (!blob.data.is_null())
-            // SAFETY: by the promise of `from_raw`, each blob of the request is null or an attribute's payload.
-            .then(|| unsafe { core::slice::from_raw_parts(blob.data, blob.len as usize) })
+    /// Whether both the sender and the process that opened its socket have `CAP_MAC_ADMIN`. The second condition keeps an
+    /// unprivileged process from having a privileged one write to its socket.
+    pub(crate) fn is_admin(&self) -> bool {
+        // SAFETY: the request is valid, by the promise of `from_raw`.
+        unsafe { bindings::dsm_nl_capable(self.request) }
     }
 
-    /// Who has sent it.
-    pub(crate) fn port(&self) -> Port {
-        self.0.port.into()
+    /// The same, but no denial is logged for a sender that lacks the capability.
+    pub(crate) fn is_admin_unlogged(&self) -> bool {
+        // SAFETY: requests are handled in process context.
+        let is_capable = unsafe { bindings::dsm_nl_capable_noaudit() };
+        is_capable && self.is_admin()
     }
 
-    /// The bytes of an attribute; `None` if it is absent.
-    pub(crate) fn bytes(&self, attr: u16) -> Option<&'a [u8]> {
-        Self::payload(self.0.attr.get(usize::from(attr))?)
+    /// Fills in the extended acknowledgement. A long text is cut, and an empty one is not sent.
+    pub(crate) fn set_error(&self, text: &dyn fmt::Display, culprit: Culprit<'_>) {
+        let text = Text::<ERROR_TEXT>::of(text);
+        let (text, len) = (text.as_bytes().as_ptr(), text.as_bytes().len() as i32);
+        let (bad, missing) = match culprit {
+            Culprit::None => (ptr::null(), 0),
+            Culprit::At(bytes) => (bytes.as_ptr(), 0),
+            Culprit::Missing(number) => (ptr::null(), number),
+        };
+        if len > 0 {
+            // SAFETY: `info` is valid, by the promise of `from_raw`, and the text has `len` bytes. The kernel never reads
+            // through `bad`: it only computes its offset in the request.
+            unsafe { bindings::dsm_nl_set_error(self.info, text, len, bad.cast(), missing) };
+        }
     }
 
-    /// The same for one of a fixed length.
-    pub(crate) fn array<const N: usize>(&self, attr: u16) -> Option<&'a [u8; N]> {
-        self.bytes(attr)?.first_chunk()
-    }
-
-    /// The same for a number.
-    pub(crate) fn number(&self, attr: u16) -> Option<u32> {
-        self.array(attr).copied().map(u32::from_ne_bytes)
-    }
-
-    /// How many addresses a `node-set` has, and the first [`MOST_ADDRESSES`] of them.
-    pub(crate) fn addresses(&self) -> (u32, impl Iterator<Item = &'a [u8]>) {
-        (
-            self.0.n_addresses,
-            self.0.address.iter().filter_map(Self::payload),
-        )
+    /// Starts copying a zone's packets to the socket `receiver`, until that or the sender's is closed. `EBUSY` if a capture
+    /// is running.
+    pub(crate) fn start_capture(&self, receiver: u32, zone: ScId, snap_length: u32) -> Result {
+        // SAFETY: `info` is valid, by the promise of `from_raw`; process context.
+        to_result(unsafe { bindings::dsm_capture_start(self.info, receiver, zone.0, snap_length) })
     }
 }
 
-guard! {
-    /// The family, while it is registered and commands come in.
-    Registration: dsm_nl_register, dsm_nl_unregister
+/// Has `dsm_nl_on_sweep` called after a delay, in place of any call that is already scheduled.
+pub(crate) fn schedule_sweep(seconds: u32) {
+    // SAFETY: any context. Only commands and the release of a socket call this, and both end before the shim cancels the work.
+    unsafe { bindings::dsm_nl_schedule_sweep(seconds) };
+}
+
+/// The module's release.
+pub(crate) fn module_version() -> &'static [u8] {
+    // SAFETY: the shim returns a string that lives as long as the module.
+    unsafe { CStr::from_char_ptr(bindings::dsm_module_version()) }.to_bytes()
 }

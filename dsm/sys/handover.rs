@@ -3,8 +3,27 @@
 //! The module that this one replaces, and the records in which state passes between them.
 
 use super::bindings;
+use core::marker::PhantomData;
 use core::slice::from_raw_parts;
 use kernel::{error::to_result, prelude::*};
+
+/// While it lives, no successor copies this module's state.
+pub(crate) struct Unfrozen(PhantomData<*const ()>);
+
+impl Unfrozen {
+    /// `None` while the module is being replaced, and afterwards. Sleeps.
+    pub(crate) fn enter() -> Option<Self> {
+        // SAFETY: called in process context.
+        unsafe { bindings::dsm_command_enter() }.then(|| Self(PhantomData))
+    }
+}
+
+impl Drop for Unfrozen {
+    fn drop(&mut self) {
+        // SAFETY: `dsm_command_enter` has succeeded in this thread, since the type is not `Send`.
+        unsafe { bindings::dsm_command_leave() };
+    }
+}
 
 /// The running module, while this one is being loaded. Dropping it retires that module after a takeover, and otherwise
 /// lets it go on.

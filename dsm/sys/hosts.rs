@@ -41,3 +41,9 @@ pub(crate) fn ask_manager(zone: ScId, address: Address, _inside: Sleeper) {
     // those that sleep.
     unsafe { bindings::dsm_hosts_ask(zone.0, octets(address).as_ptr()) };
 }
+
+/// Wakes the process that waits for the answer to a question, if one does.
+pub(crate) fn answer(id: u64) {
+    // SAFETY: called in process context.
+    unsafe { bindings::dsm_hosts_answer(id) };
+}

@@ -56,6 +56,17 @@ pub(crate) fn count() -> u32 {
     unsafe { bindings::dsm_slots_count() }
 }
 
+/// Each hook's name, and which of the hook's slots is claimed.
+pub(crate) fn hooks() -> impl Iterator<Item = (&'static str, u32)> {
+    (0..count()).map(|hook| {
+        // SAFETY: below the count, the shim returns a string constant.
+        let name = unsafe { CStr::from_char_ptr(bindings::dsm_slots_name(hook)) };
+        // SAFETY: the shim checks the number.
+        let slot = unsafe { bindings::dsm_slots_index(hook) };
+        (name.to_str().unwrap_or_default(), slot)
+    })
+}
+
 impl Claimed {
     /// Ends new calls of the hook that refuses packets.
     pub(crate) fn deafen(&self) {

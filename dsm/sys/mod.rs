@@ -50,6 +50,7 @@ pub(crate) mod genl;
 pub(crate) mod handover;
 pub(crate) mod hosts;
 pub(crate) mod local;
+pub(crate) mod lookup;
 pub(crate) mod lsm;
 pub(crate) mod measure;
 pub(crate) mod mounts;

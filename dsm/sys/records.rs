@@ -37,7 +37,7 @@ pub(crate) fn identity() -> Option<Identity> {
 pub(crate) fn describe_process(words: &mut [u64; process::WORDS]) {
     const TEXT: usize = bindings::DSM_PROCESS_TEXT as usize / 8;
     const {
-        assert!(process::COMM.end - process::COMM.start == bindings::DSM_NL_COMM as usize / 8);
+        assert!(process::COMM.end - process::COMM.start == bindings::DSM_COMM_LEN as usize / 8);
         assert!(
             process::PROGRAM.start == process::COMM.end
                 && process::PROGRAM.end == process::CGROUP.start
@@ -81,6 +81,12 @@ pub(crate) fn describe_sctp(
         // It at least doubles, which ends the loop.
         room = count.checked_mul(2).ok_or(ENOMEM)?;
     }
+}
+
+/// The bytes of records, in the machine's order.
+pub(crate) fn as_bytes(words: &[u64]) -> &[u8] {
+    // SAFETY: the same memory, borrowed for the same time. Integers have no padding, and bytes need no alignment.
+    unsafe { core::slice::from_raw_parts(words.as_ptr().cast(), size_of_val(words)) }
 }
 
 guard! {

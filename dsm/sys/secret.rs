@@ -28,11 +28,15 @@ impl Secret {
 
 impl Drop for Secret {
     fn drop(&mut self) {
-        for byte in &mut self.0 {
-            // SAFETY: a valid, aligned byte of our own; volatile, so that it is not left out as
-            // a store that nobody reads.
-            unsafe { core::ptr::write_volatile(byte, 0) };
-        }
-        compiler_fence(Ordering::SeqCst);
+        wipe(&mut self.0);
     }
+}
+
+/// Overwrites bytes with zeros, even if nothing reads them afterwards.
+pub(crate) fn wipe(bytes: &mut [u8]) {
+    for byte in bytes {
+        // SAFETY: a valid, aligned byte that is borrowed exclusively; volatile, so that the store is not optimized away.
+        unsafe { core::ptr::write_volatile(byte, 0) };
+    }
+    compiler_fence(Ordering::SeqCst);
 }

@@ -34,6 +34,18 @@ impl TaskRef<'_> {
         unsafe { bindings::dsm_task_kernel(self.0) }
     }
 
+    /// Whether another process traces or measures it.
+    pub(crate) fn is_watched(self) -> bool {
+        // SAFETY: the task is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_watched(self.0) }
+    }
+
+    /// Whether another process shares its memory.
+    pub(crate) fn shares_memory(self) -> bool {
+        // SAFETY: the task is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_shares_memory(self.0) }
+    }
+
     /// What its state is found by.
     #[inline(always)]
     pub(crate) fn key(self) -> usize {
@@ -233,14 +245,12 @@ impl<'a> Hold<'a> {
 
     /// Whether somebody traces or measures it.
     pub(crate) fn is_watched(&self) -> bool {
-        // SAFETY: the task is not freed meanwhile, by the type's promise.
-        unsafe { bindings::dsm_watched(self.task.0) }
+        self.task.is_watched()
     }
 
     /// Whether another process shares its memory.
     pub(crate) fn is_shared(&self) -> bool {
-        // SAFETY: the task is not freed meanwhile, by the type's promise.
-        unsafe { bindings::dsm_shares_memory(self.task.0) }
+        self.task.shares_memory()
     }
 }
 

@@ -13,7 +13,7 @@
 #include <net/if_inet6.h>
 #include <net/net_namespace.h>
 
-#include "genl.h"
+#include "shim.h"
 
 /* Whether any interface has an address. Under rtnl. */
 static bool is_here(__be32 address)

@@ -15,7 +15,6 @@
 #include <linux/timekeeping.h>
 
 #include "commands.h"
-#include "genl.h"
 #include "shim.h"
 
 #define KINDS_BITS 6
@@ -155,13 +154,13 @@ u64 dsm_audit_now(void)
 	return ktime_get_real_ns();
 }
 
-/* The current process' id; its name goes to comm, which holds DSM_NL_COMM bytes. */
+/* The current process' id; its name goes to comm, which holds DSM_COMM_LEN bytes. */
 u32 dsm_audit_current(u8 *comm)
 {
 	u32 pid;
 
 	if (dsm_syn_sender(&pid, comm))
 		return pid;
-	memcpy(comm, current->comm, DSM_NL_COMM);
+	memcpy(comm, current->comm, DSM_COMM_LEN);
 	return task_tgid_nr(current);
 }

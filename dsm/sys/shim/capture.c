@@ -5,7 +5,6 @@
  */
 #include <linux/netfilter.h>
 #include <linux/netfilter_ipv4.h>
-#include <linux/timekeeping.h>
 #include <linux/udp.h>
 #include <net/inet_sock.h>
 
@@ -21,7 +20,6 @@ static DEFINE_MUTEX(lock);
 bool dsm_capturing;
 
 static struct {
-	const struct genl_family *family;
 	/* The owner's socket keeps it alive, and ends the capture when it is closed. */
 	struct net *net;
 	u32 owner;
@@ -33,31 +31,10 @@ static struct {
 static bool send(const struct sk_buff *skb, bool outgoing)
 {
 	const int start = skb_network_offset(skb);
-	const u32 length = skb->len - start, copied = min(length, capture.snap_length);
-	const u64 now = ktime_get_real_ns();
-	struct sk_buff *message = genlmsg_new(4 * nla_total_size(sizeof(now)) + copied, GFP_ATOMIC | __GFP_NOWARN);
-	struct nlattr *data;
-	void *header;
-	int ret;
+	const u32 length = skb->len - start;
+	struct sk_buff *message = dsm_nl_packet_event(skb, start, min(length, capture.snap_length), length, outgoing);
 
-	if (!message)
-		return false;
-	header = genlmsg_put(message, 0, 0, capture.family, 0, DSI_CMD_PACKET);
-	if (!header || nla_put(message, DSI_A_CAPTURE_TIME_NS, sizeof(now), &now) ||
-	    nla_put_u8(message, DSI_A_CAPTURE_OUTGOING, outgoing) || nla_put_u32(message, DSI_A_CAPTURE_LENGTH, length))
-		goto free;
-	data = nla_reserve(message, DSI_A_CAPTURE_DATA, copied);
-	if (!data || skb_copy_bits(skb, start, nla_data(data), copied))
-		goto free;
-	genlmsg_end(message, header);
-	/* Otherwise netlink_unicast() allocates with GFP_KERNEL. */
-	local_bh_disable();
-	ret = genlmsg_unicast(capture.net, message, capture.receiver);
-	local_bh_enable();
-	return !ret;
-free:
-	nlmsg_free(message);
-	return false;
+	return message && !dsm_nl_unicast(message, capture.net, capture.receiver);
 }
 
 /* A full socket sends this packet, or may receive it. */
@@ -103,36 +80,22 @@ static void hooks_exit(struct net *net)
 
 static struct pernet_operations hooks_ops = { .init = hooks_init, .exit = hooks_exit };
 
-int dsm_capture_start(struct sk_buff *skb, struct genl_info *info)
+/* Starts a capture that the sender of the request `info` owns. -EBUSY if one is running. Sleeps. */
+int dsm_capture_start(const struct genl_info *info, u32 receiver, u32 scid, u32 snap_length)
 {
 	int ret;
 
-	if (GENL_REQ_ATTR_CHECK(info, DSI_A_CAPTURE_SCID) || GENL_REQ_ATTR_CHECK(info, DSI_A_CAPTURE_PORT)) {
-		NL_SET_ERR_MSG(info->extack, "missing required attribute scid or port");
-		return -EINVAL;
-	}
-	/* The kernel's sockets carry the tunnels of all zones, and the management's carry keys. Port 0 is the kernel. */
-	if (nla_get_u32(info->attrs[DSI_A_CAPTURE_SCID]) < 2 || !nla_get_u32(info->attrs[DSI_A_CAPTURE_PORT]) ||
-	    !info->snd_portid) {
-		NL_SET_ERR_MSG(info->extack, "specify a ScID from 2 on, and the port of a netlink socket");
-		return -EINVAL;
-	}
 	guard(mutex)(&lock);
-	if (dsm_capturing) {
-		NL_SET_ERR_MSG(info->extack, "another capture is running on this node: wait for its end");
+	if (dsm_capturing)
 		return -EBUSY;
-	}
 	ret = register_pernet_subsys(&hooks_ops);
 	if (ret)
 		return ret;
-	capture.family = info->family;
 	WRITE_ONCE(capture.net, genl_info_net(info));
 	WRITE_ONCE(capture.owner, info->snd_portid);
-	WRITE_ONCE(capture.receiver, nla_get_u32(info->attrs[DSI_A_CAPTURE_PORT]));
-	capture.scid = nla_get_u32(info->attrs[DSI_A_CAPTURE_SCID]);
-	capture.snap_length = DSM_MOST_SNAP_LENGTH;
-	if (info->attrs[DSI_A_CAPTURE_SNAP_LENGTH])
-		capture.snap_length = min_not_zero(nla_get_u32(info->attrs[DSI_A_CAPTURE_SNAP_LENGTH]), (u32)DSM_MOST_SNAP_LENGTH);
+	WRITE_ONCE(capture.receiver, receiver);
+	capture.scid = scid;
+	capture.snap_length = snap_length;
 	smp_store_release(&dsm_capturing, true);
 	set_bit(DSM_TAP_CAPTURE, &dsm_taps);
 	return 0;

@@ -15,7 +15,7 @@
 #include <linux/vmalloc.h>
 #include <linux/module.h>
 
-#include "genl.h"
+#include "shim.h"
 
 /* A keyring with this certificate's key, or what the kernel says about the certificate. */
 int dsm_cms_signer(const u8 *der, size_t len, struct key **signer)

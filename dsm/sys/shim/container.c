@@ -100,7 +100,7 @@ u32 dsm_container_ask(const u8 *cgroup, size_t len)
 
 	dsm_question_open(&question, 0);
 	while (rounds > 0) {
-		const int error = dsm_nl_send_question(question.id, cgroup, len);
+		const int error = dsm_nl_send_container_question(question.id, task_tgid_nr(current), cgroup, len);
 
 		if (error == -ENODEV || dsm_question_wait(&question))
 			break;

@@ -31,8 +31,6 @@ bool dsm_gate_enter(void);
 void dsm_gate_leave(void);
 int dsm_gate_switch(int (*copy)(void));
 void dsm_gate_drain(void);
-bool dsm_command_enter(void);
-void dsm_command_leave(void);
 void dsm_commands_freeze(bool frozen);
 
 /* slots.c */

@@ -22,6 +22,10 @@ int dsm_predecessor_take_over(void);
 void dsm_predecessor_release(void);
 void dsm_handover_ready(void);
 
+/* gate.c */
+bool dsm_command_enter(void);
+void dsm_command_leave(void);
+
 extern bool dsm_param_retired;
 
 /* In entry/handover.rs. With `live`, interrupts are off, except during the census. */

@@ -142,7 +142,7 @@ static void run(struct work_struct *work)
 		asked_at = jiffies;
 		wanted_count = dsm_hold_wanted(wanted, ARRAY_SIZE(wanted));
 		if (wanted_count)
-			dsm_nl_send_wanted(wanted, wanted_count);
+			dsm_nl_send_keys_wanted(wanted, wanted_count);
 	}
 	/* In two passes, so that a node's packets keep their order. */
 	list_for_each_entry(held, &waiting, link)

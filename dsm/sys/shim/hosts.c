@@ -49,32 +49,17 @@ void dsm_hosts_watch(bool watch)
 	assign_bit(DSM_TAP_DNS, &dsm_taps, watch);
 }
 
+/* Sends `len` bytes of a reply, from offset `at` on. For TCP it adds their place in the stream. */
 static int send_piece(const struct sock *sk, const struct sk_buff *skb, const struct dsm_reply *reply, u32 at, u32 len)
 {
-	struct sk_buff *message = dsm_nl_hosts_event(DSI_CMD_DNS_REPLY, len);
-	struct nlattr *data;
+	const bool contained = !dsm_in_host_namespace(sk);
+	const struct tcphdr *th = tcp_hdr(skb);
+	u32 sequence;
 
-	if (!message)
-		return -ENOMEM;
-	if (nla_put_u32(message, DSI_A_HOSTS_SCID, reply->scid) || nla_put_u32(message, DSI_A_HOSTS_SSCID, reply->sscid) ||
-	    nla_put_u32(message, DSI_A_HOSTS_SSNID, reply->ssnid) ||
-	    nla_put(message, DSI_A_HOSTS_ADDRESS, sizeof(reply->address), reply->address) ||
-	    nla_put_u8(message, DSI_A_HOSTS_CONTAINED, !dsm_in_host_namespace(sk)))
-		goto free;
-	if (sk->sk_protocol == IPPROTO_TCP) {
-		const struct tcphdr *th = tcp_hdr(skb);
-
-		if (nla_put(message, DSI_A_HOSTS_STREAM, sizeof(reply->stream), &reply->stream) ||
-		    nla_put_u32(message, DSI_A_HOSTS_SEQUENCE, ntohl(th->seq) + th->syn + at - __tcp_hdrlen(th)) ||
-		    nla_put_u8(message, DSI_A_HOSTS_OPENS, th->syn && at == __tcp_hdrlen(th)))
-			goto free;
-	}
-	data = nla_reserve(message, DSI_A_HOSTS_DATA, len);
-	if (data && !skb_copy_bits(skb, at, nla_data(data), len))
-		return dsm_nl_send_hosts_event(message);
-free:
-	nlmsg_free(message);
-	return -EMSGSIZE;
+	if (sk->sk_protocol != IPPROTO_TCP)
+		return dsm_nl_send_dns_reply(reply, skb, at, len, contained, NULL, false);
+	sequence = ntohl(th->seq) + th->syn + at - __tcp_hdrlen(th);
+	return dsm_nl_send_dns_reply(reply, skb, at, len, contained, &sequence, th->syn && at == __tcp_hdrlen(th));
 }
 
 /* A TCP or UDP socket may receive this packet from port 53. Its data starts at the transport header. Under rcu_read_lock. */
@@ -86,7 +71,7 @@ void dsm_hosts_copy(struct sock *sk, struct sk_buff *skb)
 	struct dsm_reply reply = {};
 
 	/* A user who owns a network namespace can make any packet arrive in it. */
-	if (sock_net(sk)->user_ns != &init_user_ns || !dsm_nl_hosts_listening())
+	if (sock_net(sk)->user_ns != &init_user_ns || !dsm_nl_has_listeners(DSM_NL_GROUP_HOSTS))
 		return;
 	if (at >= skb->len && !(is_segment && tcp_hdr(skb)->syn))
 		return;
@@ -106,30 +91,13 @@ void dsm_hosts_copy(struct sock *sk, struct sk_buff *skb)
 	} while (is_segment && at < skb->len);
 }
 
-/* -ESRCH if nobody listens. */
-static int send_host_question(u64 id, u32 scid, const u8 *address)
-{
-	struct sk_buff *message;
-
-	guard(rcu)();
-	if (!dsm_nl_hosts_listening())
-		return -ESRCH;
-	message = dsm_nl_hosts_event(DSI_CMD_HOST_QUESTION, 0);
-	if (!message || nla_put(message, DSI_A_HOSTS_ID, sizeof(id), &id) || nla_put_u32(message, DSI_A_HOSTS_SCID, scid) ||
-	    nla_put(message, DSI_A_HOSTS_ADDRESS, 16, address)) {
-		nlmsg_free(message);
-		return -ENOMEM;
-	}
-	return dsm_nl_send_hosts_event(message);
-}
-
 /* Waits until the manager has loaded what it knows about a zone's address of 16 bytes, unless it is gone or stuck. Sleeps. */
 void dsm_hosts_ask(u32 scid, const u8 *address)
 {
 	struct dsm_question question;
 	int rounds = dsm_question_open(&question, scid) < MOST_WAITING ? HOST_ROUNDS : 0;
 
-	while (rounds && send_host_question(question.id, scid, address) != -ESRCH && !READ_ONCE(is_unresponsive) &&
+	while (rounds && dsm_nl_send_host_question(question.id, scid, address) != -ESRCH && !READ_ONCE(is_unresponsive) &&
 	       !dsm_question_wait(&question)) {
 		if (!--rounds) {
 			WRITE_ONCE(is_unresponsive, true);
@@ -139,13 +107,9 @@ void dsm_hosts_ask(u32 scid, const u8 *address)
 	dsm_question_close(&question);
 }
 
-int dsm_hosts_answer(struct sk_buff *skb, struct genl_info *info)
+/* The manager has answered a question. An answer that comes too late still shows that it responds again. */
+void dsm_hosts_answer(u64 id)
 {
-	if (GENL_REQ_ATTR_CHECK(info, DSI_A_HOSTS_ID)) {
-		NL_SET_ERR_MSG(info->extack, "missing required attribute id");
-		return -EINVAL;
-	}
 	WRITE_ONCE(is_unresponsive, false);
-	dsm_question_answer(nla_get_u64(info->attrs[DSI_A_HOSTS_ID]), 0);
-	return 0;
+	dsm_question_answer(id, 0);
 }

@@ -26,7 +26,5 @@ bool dsm_syn_hold(const struct dsm_outgoing *out, u32 scid, const u8 *address);
 
 /* In dsm/entry/hosts.rs. Under rcu_read_lock: whether an allowed packet from port 53 is copied to the manager. */
 bool dsm_on_dns_reply(struct sock *sk, struct sk_buff *skb, const struct dsm_incoming *in, struct dsm_reply *reply);
-/* As dsm_nl_on_records(). */
-ssize_t dsm_nl_on_hosts(u8 **bytes);
 
 #endif

@@ -4,6 +4,7 @@
 #include <linux/spinlock.h>
 
 #include "commands.h"
+#include "genl.h"
 
 static LIST_HEAD(questions);
 static DEFINE_SPINLOCK(questions_lock);

@@ -5,16 +5,15 @@
 
 #include <linux/types.h>
 
-#include "genl.h"
-
 struct sk_buff;
 struct sock;
 
+#define DSM_COMM_LEN 16 /* TASK_COMM_LEN */
 #define DSM_PROCESS_TEXT 256
 
 /* Padded with zeros. */
 struct dsm_process_texts {
-	u8 comm[DSM_NL_COMM];
+	u8 comm[DSM_COMM_LEN];
 	u8 program[DSM_PROCESS_TEXT];
 	u8 cgroup[DSM_PROCESS_TEXT];
 };
@@ -42,16 +41,7 @@ void dsm_describe_socket(const struct sock *sk, struct dsm_socket_info *info);
 int dsm_drops_watch(void);
 void dsm_drops_unwatch(void);
 
-/*
- * In dsm/entry/records.rs. The first two return the number of bytes, or a negative errno. If there are any, the caller
- * frees them with kvfree().
- */
-ssize_t dsm_nl_on_records(u8 **bytes);
-ssize_t dsm_nl_on_sockets(u8 **bytes);
-int dsm_nl_on_levels(u32 level, const u8 *zones, u32 len);
-/* Records an event that stands for `count` denials. True if it is the first that waits for the manager. Any context. */
-bool dsm_nl_on_denial(const u8 *attributes, u32 len, u64 count);
-/* Under rcu_read_lock. */
+/* In dsm/entry/records.rs. Under rcu_read_lock. */
 void dsm_on_unanswered(const struct sk_buff *skb, const u8 *bytes, u32 len, bool ipv4, bool filtered, u64 tag);
 bool dsm_is_of_zone(const struct sock *sk, bool sends_datagram, u32 scid);
 

@@ -38,6 +38,39 @@ extern unsigned int dsm_param_flows;
 #define DSM_FEWEST_FLOWS 65536UL
 extern unsigned int dsm_param_log_lines;
 
+/* addrs.c: follows the addresses of the interfaces in the initial network namespace. */
+int dsm_addrs_watch(void);
+void dsm_addrs_unwatch(void);
+/* In entry/notifier.rs. An IPv4 address, in host order, was added or removed. May sleep. */
+void dsm_addrs_on_change(u32 address, bool here);
+/* Likewise. The complete current list of IPv6 addresses. */
+void dsm_addrs_on_change6(const u8 (*addresses)[16], size_t count);
+
+/* audit.c: the rate limits for denials. They have two channels: the kernel log and netlink events. */
+#define DSM_AUDIT_LOG 0
+#define DSM_AUDIT_EVENT 1
+/* A denial's origin: a zone of this node, an unauthenticated peer, or otherwise the node with that SnID. */
+#define DSM_AUDIT_OWN 0
+#define DSM_AUDIT_STRANGERS U32_MAX
+/* The flags that dsm_audit_admit() returns. */
+#define DSM_AUDIT_IS_LOGGED 1
+#define DSM_AUDIT_IS_SENT 2
+void dsm_audit_init(void);
+u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_send);
+void dsm_audit_hold(u32 channel, u64 count);
+u64 dsm_audit_held(u32 channel);
+u64 dsm_audit_now(void);
+u32 dsm_audit_current(u8 *comm);
+
+/* cms.c: certificates and signatures. */
+struct key;
+int dsm_cms_signer(const u8 *der, size_t len, struct key **signer);
+void dsm_cms_forget(struct key *signer);
+ssize_t dsm_cms_read(const char *path, void **der);
+void dsm_cms_free(void *der);
+int dsm_cms_verify(struct key *signer, const u8 *data, size_t len, const u8 *signature, size_t signature_len);
+void dsm_cms_sha256(const u8 *data, size_t len, u8 *hash);
+
 /* measure.c: the SHA-256 of a program, by IMA. They sleep. */
 int dsm_bprm_measure(const struct linux_binprm *bprm, u8 *sha256);
 int dsm_task_measure(const struct task_struct *task, u8 *sha256);

@@ -25,7 +25,7 @@ struct held_syn {
 	u32 scid;
 	u8 address[16];
 	u32 pid;			/* of the process that connects, for the audit; 0 if a timer has sent the SYN */
-	u8 comm[DSM_NL_COMM];
+	u8 comm[DSM_COMM_LEN];
 };
 
 static struct workqueue_struct *syn_workers;
@@ -120,6 +120,6 @@ bool dsm_syn_sender(u32 *pid, u8 *comm)
 		return false;
 	syn = container_of(work, struct held_syn, work);
 	*pid = syn->pid;
-	memcpy(comm, syn->comm, DSM_NL_COMM);
+	memcpy(comm, syn->comm, DSM_COMM_LEN);
 	return true;
 }

@@ -3,7 +3,8 @@
 //! The locks that commands take: what each guards, and in which order. The packet path takes none.
 //!
 //! Order: [`SIGNERS`] before [`INSTALL`] before [`NODES`]; [`INSTALL`] before [`LINKS`] before the locks of files before [`FILES`];
-//! [`TRANSFERS`], [`SWEEP`], [`RECORDS`], [`HOSTS`] and [`PROGRAMS`] alone. The kernel's rtnl may be held when
+//! [`MAP_SWEEP`] before all that a sweep takes; [`TRANSFERS`], [`BATCH`], [`SWEEP`], [`RECORDS`], [`HOSTS`] and [`PROGRAMS`]
+//! alone. The kernel's rtnl may be held when
 //! [`NODES`] is taken, so it must never be taken under one of these.
 //!
 //! The data lives with its owner, in a [`Guarded`] that names its lock.
@@ -45,6 +46,10 @@ locks! {
     INSTALL,
     /// Images on their way in.
     TRANSFERS,
+    /// The socket that has a batch of commands open.
+    BATCH,
+    /// Held from the check whether a change of the node map needs a sweep to the end of that sweep.
+    MAP_SWEEP,
     /// Held while sockets are visited after a change.
     SWEEP,
     /// Held while the records are taken or dated, or their levels are set.
