@@ -4,7 +4,7 @@
 
 use super::{allocate, free, AllocError, Allocator, Flags, KVmalloc, Kmalloc};
 use core::marker::PhantomData;
-use core::mem::{self, ManuallyDrop};
+use core::mem;
 use core::ops::{Deref, DerefMut};
 use core::ptr::NonNull;
 use core::slice;
@@ -129,12 +129,6 @@ impl<T, A: Allocator> Vec<T, A> {
             // SAFETY: these values are valid, and no longer part of the vector.
             unsafe { rest.drop_in_place() };
         }
-    }
-
-    /// The start, length and capacity. The caller then owns the values, and unless the capacity is zero, memory for `kvfree`.
-    pub fn into_raw_parts(self) -> (*mut T, usize, usize) {
-        let this = ManuallyDrop::new(self);
-        (this.start.as_ptr(), this.len, this.capacity)
     }
 }
 

@@ -3,7 +3,7 @@
 //! Compares the containers with the standard library's, also when memory runs out. Each value is dropped exactly once.
 
 use crate::engine::SnId;
-use crate::helpers::{live, stand_in_kvfree, OUT_OF_MEMORY};
+use crate::helpers::{live, OUT_OF_MEMORY};
 use crate::snid_map::SnIdMap;
 use kernel::prelude::{KBox, KVVec, KVec, GFP_KERNEL};
 use kernel::sync::Arc;
@@ -93,20 +93,6 @@ fn sizes_that_overflow_are_errors() {
     bytes.push(1u8, GFP_KERNEL).unwrap();
     assert!(bytes.reserve(usize::MAX, GFP_KERNEL).is_err());
     assert_eq!(*bytes, [1]);
-}
-
-#[test]
-fn c_can_free_a_vector_that_was_handed_over() {
-    let mut words = KVVec::with_capacity(3, GFP_KERNEL).unwrap();
-    words.push(7u64, GFP_KERNEL).unwrap();
-    let (start, len, capacity) = words.into_raw_parts();
-    assert_eq!((len, capacity, live()), (1, 3, 1));
-    // SAFETY: the first value is valid, and the test owns the memory.
-    unsafe {
-        assert_eq!(*start, 7);
-        stand_in_kvfree(start.cast());
-    }
-    assert_eq!(live(), 0);
 }
 
 #[test]
