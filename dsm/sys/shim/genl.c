@@ -285,15 +285,15 @@ int dsm_nl_add_operation(u8 cmd, bool is_dump)
 int dsm_nl_add_attribute(u16 type, u8 width, u8 min, u8 max)
 {
 	const unsigned int last = family.n_split_ops - 1;
+	struct nla_policy *format;
 
 	if (last >= ARRAY_SIZE(ops) || type >= ARRAY_SIZE(attribute_policies[0]))
 		return -ENOSPC;
-	attribute_policies[last][type] = (struct nla_policy){
-		.type = width == 1 ? NLA_U8 : width == 2 ? NLA_U16 : width == 4 ? NLA_U32 : width == 8 ? NLA_U64 : NLA_BINARY,
-		.validation_type = max ? NLA_VALIDATE_RANGE : NLA_VALIDATE_NONE,
-		.min = min,
-		.max = max,
-	};
+	format = &attribute_policies[last][type];
+	format->type = width == 1 ? NLA_U8 : width == 2 ? NLA_U16 : width == 4 ? NLA_U32 : width == 8 ? NLA_U64 : NLA_BINARY;
+	format->validation_type = max ? NLA_VALIDATE_RANGE : NLA_VALIDATE_NONE;
+	format->min = min;
+	format->max = max;
 	ops[last].policy = attribute_policies[last];
 	if (type > ops[last].maxattr)
 		ops[last].maxattr = type;
