@@ -183,7 +183,7 @@ pub(crate) fn add_denial(attributes: &[u8], count: u64) -> bool {
         }))
     });
     let len = 2 + padded.len();
-    let words = [count, attributes.len() as u64].into_iter().chain(padded);
+    let words = Iterator::chain([count, attributes.len() as u64].into_iter(), padded);
     ptrmap::read(|held| {
         let (tables, _) = active(held);
         let offset = tables.spool.append(kind::DENIAL, len, words);
