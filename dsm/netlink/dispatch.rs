@@ -70,33 +70,39 @@ fn admit(sender: &Sender<'_>, command: &Command) -> Result<Option<Unfrozen>, Ref
 
 fn run(operation: u8, request: &Request<'_>) -> Result<(), Refusal> {
     match operation {
-        operation::STATUS_GET => status::get(request),
-        operation::CONFIG_SET => super::config_set(request),
-        operation::SIGNERS_SET => super::signers_set(request),
-        operation::NODE_RELEASE => super::node_release(request),
-        operation::POLICY_BEGIN => super::policy_begin(request),
-        operation::POLICY_DATA => super::policy_data(request),
-        operation::POLICY_COMMIT => super::policy_commit(request),
-        operation::POLICY_ABORT => super::policy_abort(request),
-        operation::NODE_SET => super::node_set(request),
-        operation::NODE_DEL => super::node_del(request),
-        operation::NETWORKS_SET => super::networks_set(request),
-        operation::BLOCKED_SET => super::blocked_set(request),
-        operation::PODS_SET => super::pods_set(request),
-        operation::TRANSPORT_SET => super::transport_set(request),
-        operation::KEY_SET => super::key_set(request),
-        operation::HOSTS_SET => super::hosts_set(request),
-        operation::DNS_RESET => super::dns_reset(request),
-        operation::BATCH_BEGIN => batch::begin(request),
-        operation::BATCH_END => batch::end(request),
-        operation::TASK_GET => tasks::get(request),
-        operation::TASK_SET => tasks::set(request),
-        operation::LEVELS_SET => records::levels_set(request),
-        operation::CAPTURE_START => records::capture_start(request),
-        operation::CONTAINER_ANSWER => answers::container(request),
-        operation::HOST_ANSWER => answers::host(request),
+        operation::STATUS_GET => call(status::get, request),
+        operation::CONFIG_SET => call(super::config_set, request),
+        operation::SIGNERS_SET => call(super::signers_set, request),
+        operation::NODE_RELEASE => call(super::node_release, request),
+        operation::POLICY_BEGIN => call(super::policy_begin, request),
+        operation::POLICY_DATA => call(super::policy_data, request),
+        operation::POLICY_COMMIT => call(super::policy_commit, request),
+        operation::POLICY_ABORT => call(super::policy_abort, request),
+        operation::NODE_SET => call(super::node_set, request),
+        operation::NODE_DEL => call(super::node_del, request),
+        operation::NETWORKS_SET => call(super::networks_set, request),
+        operation::BLOCKED_SET => call(super::blocked_set, request),
+        operation::PODS_SET => call(super::pods_set, request),
+        operation::TRANSPORT_SET => call(super::transport_set, request),
+        operation::KEY_SET => call(super::key_set, request),
+        operation::HOSTS_SET => call(super::hosts_set, request),
+        operation::DNS_RESET => call(super::dns_reset, request),
+        operation::BATCH_BEGIN => call(batch::begin, request),
+        operation::BATCH_END => call(batch::end, request),
+        operation::TASK_GET => call(tasks::get, request),
+        operation::TASK_SET => call(tasks::set, request),
+        operation::LEVELS_SET => call(records::levels_set, request),
+        operation::CAPTURE_START => call(records::capture_start, request),
+        operation::CONTAINER_ANSWER => call(answers::container, request),
+        operation::HOST_ANSWER => call(answers::host, request),
         _ => Err(errors::not_supported().into()),
     }
+}
+
+/// Gives each command its own stack frame. Inlined into [`run`] they share one of 2 kB, even below a signature check.
+#[inline(never)]
+fn call<R>(command: impl FnOnce(&Request<'_>) -> R, request: &Request<'_>) -> R {
+    command(request)
 }
 
 /// Reports a refusal to the sender and, unless it is a quiet one, to the kernel log. Returns its errno.
