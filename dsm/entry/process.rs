@@ -67,9 +67,9 @@ entries! {
     }
 
     fn dsm_hook_ptrace_access_check(child: *mut bindings::task_struct, mode: u32) -> c_int {
-        let (look, reads_proc) = (system::look_of_trace(mode), system::reads_proc(mode));
+        let mode = system::trace_mode(mode);
         // SAFETY: the hook's argument.
-        errno(process::trace(unsafe { TaskRef::from_raw(child) }, look, reads_proc), EPERM)
+        errno(process::trace(unsafe { TaskRef::from_raw(child) }, mode.look(), mode.reads_proc()), EPERM)
     }
 
     fn dsm_hook_ptrace_traceme(parent: *mut bindings::task_struct) -> c_int {

@@ -5,9 +5,9 @@
 use super::bindings;
 use super::net::Sleeper;
 use super::sync::ptrmap::Held;
+use super::system;
 use super::task::CredRef;
 use crate::engine::files::{Memory, NFS};
-use crate::engine::machine;
 use core::marker::PhantomData;
 use core::mem::MaybeUninit;
 use kernel::alloc::KVVec;
@@ -151,9 +151,8 @@ impl<'a> Dentry<'a> {
     }
 
     /// Whether root's uid, or the right to ignore owners, gives the running process its access to it.
-    pub(crate) fn is_used_as_root(self, _held: &Held<'_>) -> bool {
-        // SAFETY: the dentry is kept, by the type's promise, and the RCU read lock keeps its inode.
-        unsafe { bindings::dsm_opens_as_root(self.0, machine::is_cgroups(self.magic())) }
+    pub(crate) fn is_used_as_root(self, held: &Held<'_>) -> bool {
+        system::identity().opens_as_root(self.inode(held).map(|it| it.user), self.magic())
     }
 
     /// Whether the running process has it open for reading and writing, as one of its standard streams.
@@ -170,8 +169,9 @@ impl<'a> Dentry<'a> {
 
     /// Whether it is the root directory of the running process, outside any user namespace. Process context.
     pub(crate) fn is_own_root(self) -> bool {
-        // SAFETY: only the address is looked at.
-        unsafe { bindings::dsm_is_own_root(self.0) }
+        // SAFETY: called in process context, and only the address is looked at.
+        let root = unsafe { bindings::dsm_own_root() };
+        root == self.0 && system::identity().in_initial_namespace
     }
 
     /// Copies its name.
@@ -312,9 +312,10 @@ pub(crate) fn acting<'a>(_held: &'a Held<'_>) -> Acting<'a> {
 /// The root directory of the running process, if that runs as the machine's root user. Process context.
 pub(crate) fn root_of_superuser<'h>(_held: &'h Held<'_>) -> Option<Dentry<'h>> {
     // SAFETY: called in process context.
-    let root = unsafe { bindings::dsm_root_of_superuser() };
+    let root = unsafe { bindings::dsm_own_root() };
+    let is_superusers = !root.is_null() && system::identity().is_superuser();
     // SAFETY: the process held the dentry under the RCU read lock, which keeps it.
-    (!root.is_null()).then(|| unsafe { Dentry::from_raw(root) })
+    is_superusers.then(|| unsafe { Dentry::from_raw(root) })
 }
 
 /// The uid by which the running task accesses files.
@@ -343,8 +344,7 @@ pub(crate) fn call_path() -> u32 {
 
 /// Whether the running system call neither opens nor changes the file that it looks up.
 pub(crate) fn only_looks_or_executes() -> bool {
-    // SAFETY: may be asked in any context.
-    unsafe { bindings::dsm_only_looks_or_executes() }
+    system::running_call().only_looks_or_executes()
 }
 
 /// Whether the running system call opens a file for a handle (`O_PATH`), with no other flag than `O_CLOEXEC`.

@@ -1,37 +1,49 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which part of the machine something belongs to, and whether the kernel only wonders.
+//! Reads what the engine needs to find the system permission for an operation.
 
 use super::bindings;
+use super::files::Dentry;
 use super::sync::ptrmap::{self, Held};
 use super::task::TaskRef;
-use crate::engine::machine::{self, Capability, Part};
+use crate::engine::machine::{self, Capability, Identity, Part, TraceMode};
+use crate::engine::system_call::{Architecture, SystemCall};
 use crate::engine::SystemPermission;
 use core::ptr::null;
 use kernel::str::{CStr, CStrExt};
 
-/// How a process wants to look into another one.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
-    /// It has not asked to: the kernel wonders what it may show.
-    Unasked,
-    /// It reads what there is to read of it, as who lists all processes does with each.
-    Reading,
-    /// It takes hold of it.
-    Attaching,
+/// The values that this kernel's internal constants have.
+#[inline(always)]
+fn numbers() -> &'static bindings::dsm_numbers {
+    // SAFETY: it is a constant.
+    unsafe { &bindings::dsm_numbers }
 }
 
-fn permission(part: u32) -> Option<SystemPermission> {
-    match part {
-        bindings::DSM_PART_LOAD_MODULE => Some(SystemPermission::LoadModule),
-        bindings::DSM_PART_BPF => Some(SystemPermission::Bpf),
-        bindings::DSM_PART_BOOT => Some(SystemPermission::Boot),
-        bindings::DSM_PART_RAW_IO => Some(SystemPermission::RawIo),
-        bindings::DSM_PART_TRACE_KERNEL => Some(SystemPermission::TraceKernel),
-        bindings::DSM_PART_NET_ADMIN => Some(SystemPermission::NetAdmin),
-        bindings::DSM_PART_SYS_ADMIN => Some(SystemPermission::SysAdmin),
-        _ => None,
+/// The running process's credentials.
+pub(super) fn identity() -> Identity {
+    let mut raw = bindings::dsm_identity::default();
+    // SAFETY: `raw` outlives the call, which any context may make.
+    unsafe { bindings::dsm_identity(&mut raw) };
+    Identity {
+        real_user: raw.real_user,
+        effective_user: raw.effective_user,
+        file_user: raw.file_user,
+        has_dac_override: raw.has_dac_override,
+        maps_root: raw.maps_root,
+        in_initial_namespace: raw.in_initial_namespace,
     }
+}
+
+/// The running system call.
+#[inline]
+pub(super) fn running_call() -> SystemCall {
+    // The shim builds for no other architecture.
+    let architecture = match cfg!(target_arch = "aarch64") {
+        true => Architecture::Arm64,
+        false => Architecture::X86_64,
+    };
+    // SAFETY: any context may call it.
+    SystemCall::of(architecture, unsafe { bindings::dsm_native_call() })
 }
 
 /// What a capability takes besides itself; nothing in a user's own name space.
@@ -123,12 +135,10 @@ unsafe fn of_kernel_file(dentry: *const bindings::dentry) -> Part {
             _ => machine::of_file_system(magic),
         }
     });
-    let opens_as_root = || {
-        // SAFETY: as above.
-        unsafe { bindings::dsm_opens_as_root(dentry, machine::is_cgroups(magic)) }
-    };
+    // SAFETY: as above.
+    let file = unsafe { Dentry::from_raw(dentry) };
     match part {
-        Part::Machine(_) if !opens_as_root() => Part::None,
+        Part::Machine(_) if !ptrmap::read(|held| file.is_used_as_root(held)) => Part::None,
         part => part,
     }
 }
@@ -165,42 +175,46 @@ pub(crate) unsafe fn of_chown(
     }
 }
 
-/// What a kernel that can be locked down would refuse.
+/// The permission for an operation that lockdown would refuse.
 pub(crate) fn of_lockdown(reason: u32) -> Option<SystemPermission> {
-    // SAFETY: any number may be asked about.
-    permission(unsafe { bindings::dsm_part_of_lockdown(reason) })
-}
-
-/// What a kind of performance event takes.
-pub(crate) fn of_perf(kind: i32) -> Option<SystemPermission> {
-    // SAFETY: any number may be asked about.
-    permission(unsafe { bindings::dsm_part_of_perf(kind) })
-}
-
-/// What it takes to make a task so.
-pub(crate) fn of_clone(flags: u64) -> Option<SystemPermission> {
-    // SAFETY: called in process context; any number may be asked about.
-    permission(unsafe { bindings::dsm_part_of_clone(flags) })
-}
-
-/// Whether the kernel asks for a capability without the caller having asked for what needs it.
-pub(crate) fn is_quiet_capability(options: u32) -> bool {
-    // SAFETY: any number may be asked about.
-    unsafe { bindings::dsm_capability_quiet(options) }
-}
-
-/// What for the kernel asks for access to a process.
-pub(crate) fn look_of_trace(mode: u32) -> Look {
-    // SAFETY: any number may be asked about.
-    match unsafe { bindings::dsm_look_of_ptrace(mode) } {
-        bindings::DSM_LOOK_UNASKED => Look::Unasked,
-        bindings::DSM_LOOK_READING => Look::Reading,
-        _ => Look::Attaching,
+    // SAFETY: it accepts any number.
+    let name = unsafe { bindings::dsm_lockdown_name(reason) };
+    if name.is_null() {
+        return None;
     }
+    // SAFETY: it is a constant C string.
+    machine::of_lockdown(unsafe { CStr::from_char_ptr(name.cast()) }.to_bytes())
 }
 
-/// Whether it asks because a file in /proc is read.
-pub(crate) fn reads_proc(mode: u32) -> bool {
-    // SAFETY: any number may be asked about.
-    unsafe { bindings::dsm_ptrace_reads_proc(mode) }
+/// The permission for a check of `perf_event_open`.
+pub(crate) fn of_perf(kind: i32) -> Option<SystemPermission> {
+    machine::of_perf(kind == numbers().perf_open)
+}
+
+/// The permission that the running process needs to create a task with these flags.
+pub(crate) fn of_clone(flags: u64) -> Option<SystemPermission> {
+    machine::of_clone(flags, identity)
+}
+
+/// Whether a capability check is only a probe, by the kernel or by the running system call.
+pub(crate) fn is_quiet_capability(options: u32) -> bool {
+    let arguments = || {
+        let mut arguments = [0; 6];
+        // SAFETY: the engine calls this only for a running system call. The array has room for six arguments.
+        unsafe { bindings::dsm_call_arguments(arguments.as_mut_ptr()) };
+        arguments.map(|it| it as u64)
+    };
+    // SAFETY: the engine calls this only for a running system call. It accepts any number.
+    let is_unix_socket = |fd| unsafe { bindings::dsm_is_unix_socket(fd) };
+    options & numbers().cap_noaudit != 0
+        || running_call().probes_capability(arguments, is_unix_socket)
+}
+
+/// Decodes the flags of a ptrace access check.
+pub(crate) fn trace_mode(mode: u32) -> TraceMode {
+    TraceMode {
+        attaches: mode & numbers().ptrace_attach != 0,
+        uses_file_user: mode & numbers().ptrace_fscreds != 0,
+        is_unaudited: mode & numbers().ptrace_noaudit != 0,
+    }
 }

@@ -10,6 +10,7 @@
 //! everything is allowed, except that an enrolled node isolates the zones from each other.
 
 use super::{containers, workload};
+use crate::engine::machine::Look;
 use crate::engine::{decide, Class, Decision, ProcessPermission, Reason, ScId, Told};
 use crate::hooks::{
     allows_all, enforce, enforce_with, record_rule_use, refuse, suppress_repeats, AuditContext,
@@ -19,7 +20,6 @@ use crate::state::{self, files, nodes, owners, policy, tasks};
 use crate::sys::files::root_of_superuser;
 use crate::sys::params;
 use crate::sys::sync::ptrmap::{self, Held};
-use crate::sys::system::Look;
 use crate::sys::task::{self, TaskRef};
 
 /// Returns the zone of a task, or `ScId::KERNEL` for a kernel thread.

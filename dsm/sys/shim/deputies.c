@@ -177,7 +177,7 @@ bool dsm_opens_handle(void)
 {
 	unsigned long arguments[6];
 
-	if (in_compat_syscall() || dsm_system_call() != __NR_openat)
+	if (dsm_native_call() != __NR_openat)
 		return false;
 	syscall_get_arguments(current, task_pt_regs(current), arguments);
 	return ((int)arguments[2] & ~O_LARGEFILE) == (O_PATH | O_CLOEXEC);

@@ -297,10 +297,10 @@ bool dsm_is_controlling_terminal(const struct dentry *dentry)
 	return current->signal->tty && current->signal->tty->driver_data == dentry;
 }
 
-/* Whether it is the root directory of the running process, which no user namespace can have chosen. */
-bool dsm_is_own_root(const struct dentry *dentry)
+/* The root directory of the running process, or NULL. Under RCU, which keeps the dentry. */
+const struct dentry *dsm_own_root(void)
 {
-	return current_user_ns() == &init_user_ns && current->fs && READ_ONCE(current->fs->root.dentry) == dentry;
+	return current->fs ? READ_ONCE(current->fs->root.dentry) : NULL;
 }
 
 /* A number that stays the same during a system call, and seldom does from one call to the next. */
@@ -316,7 +316,7 @@ u32 dsm_call_path(void)
 	u32 hash = 0;
 
 	syscall_get_arguments(current, task_pt_regs(current), arguments);
-	switch (in_compat_syscall() ? 0 : dsm_system_call()) {
+	switch (dsm_native_call()) {
 #ifdef __NR_open
 	case __NR_open:
 		path = arguments[0];
@@ -359,14 +359,6 @@ const struct cred *dsm_lent_cred(bool *is_kernels)
 	return cred == current_real_cred() ? NULL : cred;
 }
 
-/* NULL unless the running process is root, outside any user namespace. Under RCU, which keeps the dentry. */
-const struct dentry *dsm_root_of_superuser(void)
-{
-	const bool is_root = dsm_is_root() && uid_eq(current_fsuid(), GLOBAL_ROOT_UID) && current_user_ns() == &init_user_ns;
-
-	return is_root && current->fs ? READ_ONCE(current->fs->root.dentry) : NULL;
-}
-
 u32 dsm_acting_user(void)
 {
 	return __kuid_val(current_fsuid());
@@ -375,30 +367,6 @@ u32 dsm_acting_user(void)
 bool dsm_opens_by_handle(void)
 {
 	return unlikely(is_open_by_handle(syscall_get_nr(current, task_pt_regs(current))));
-}
-
-/* Whether the running system call neither opens nor changes the file that it looks up. */
-bool dsm_only_looks_or_executes(void)
-{
-	switch (in_compat_syscall() ? 0 : dsm_system_call()) {
-	case __NR_execve:
-	case __NR_execveat:
-	case __NR_faccessat:
-	case __NR_faccessat2:
-	case __NR_newfstatat:
-	case __NR_readlinkat:
-	case __NR_statfs:
-	case __NR_statx:
-#ifdef __NR_stat
-	case __NR_access:
-	case __NR_lstat:
-	case __NR_readlink:
-	case __NR_stat:
-#endif
-		return true;
-	default:
-		return false;
-	}
 }
 
 static bool is_set_id(umode_t mode)

@@ -121,6 +121,7 @@ const struct cred *dsm_task_cred(const struct task_struct *task);
 bool dsm_cred_own(const struct cred *cred);
 bool dsm_cred_lent(const struct cred *cred);
 u32 dsm_system_call(void);
+u32 dsm_native_call(void);
 bool dsm_receives_many(void);
 
 /* program.c */
@@ -144,23 +145,17 @@ u32 dsm_real_user(void);
 u32 dsm_new_user(const struct cred *new, const struct cred *old);
 u32 dsm_task_user(const struct task_struct *task);
 
-/* How a process wants to look into another one. */
-enum dsm_look {
-	DSM_LOOK_UNASKED,	/* the kernel wonders what it may show */
-	DSM_LOOK_READING,
-	DSM_LOOK_ATTACHING,
+/* Constants that are internal to the kernel, and so may differ between its versions. */
+struct dsm_numbers {
+	u32 cap_noaudit;
+	int perf_open;
+	u32 ptrace_attach, ptrace_fscreds, ptrace_noaudit;
 };
 
-/* Parts of the machine: what a system permission is about. */
-enum dsm_part {
-	DSM_PART_NONE,
-	DSM_PART_LOAD_MODULE,
-	DSM_PART_BPF,
-	DSM_PART_BOOT,
-	DSM_PART_RAW_IO,
-	DSM_PART_TRACE_KERNEL,
-	DSM_PART_NET_ADMIN,
-	DSM_PART_SYS_ADMIN,
+/* The running process's credentials. See Identity in engine/machine.rs. */
+struct dsm_identity {
+	u32 real_user, effective_user, file_user;
+	bool has_dac_override, maps_root, in_initial_namespace;
 };
 
 /* A file that is being opened. */
@@ -178,21 +173,19 @@ struct dsm_file {
 
 /* system.c. Any context. */
 bool dsm_is_initial_user_ns(const struct user_namespace *ns);
-u32 dsm_part_of_lockdown(u32 reason);
-u32 dsm_part_of_perf(int type);
-u32 dsm_part_of_clone(u64 flags);
+extern const struct dsm_numbers dsm_numbers;
+const char *dsm_lockdown_name(u32 reason);
+void dsm_call_arguments(unsigned long *arguments);	/* only in a system call */
+bool dsm_is_unix_socket(u32 fd);			/* only in a system call */
+void dsm_identity(struct dsm_identity *out);
 void dsm_opened_file(const struct file *file, struct dsm_file *out);
 u64 dsm_file_system(const struct dentry *dentry);
 void dsm_top_names(const struct dentry *dentry, const char *name[DSM_TOP_NAMES]);
 bool dsm_is_users_own_sysctl(const struct dentry *dentry);
-bool dsm_opens_as_root(const struct dentry *dentry, bool is_cgroups);
 bool dsm_is_past_sockets(const struct file *file);
 bool dsm_is_users_tun(const struct file *file);
 const struct task_struct *dsm_process_of_file(const struct file *file);
 bool dsm_changes_access(const struct iattr *attr);
-bool dsm_capability_quiet(u32 opts);
-u32 dsm_look_of_ptrace(u32 mode);
-bool dsm_ptrace_reads_proc(u32 mode);
 
 /* In entry/machine.rs. */
 bool dsm_is_network_driver(const u8 *name, size_t len);

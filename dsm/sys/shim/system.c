@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-/* What Rust needs to know about capabilities, lockdown reasons and files. engine/machine.rs classifies them. */
+/* Reads what the checks of system permissions need about processes and files. engine/machine.rs makes the decisions. */
 #include <linux/capability.h>
-#include <linux/compat.h>
 #include <linux/cred.h>
 #include <linux/fs.h>
 #include <linux/kdev_t.h>
@@ -31,106 +30,48 @@ bool dsm_is_initial_user_ns(const struct user_namespace *ns)
 	return ns == &init_user_ns;
 }
 
-/* Servers that start as root try to exceed the limit on socket buffers, and fall back to the ordinary option. */
-static bool forces_buffer_size(void)
-{
-	unsigned long args[6];
+const struct dsm_numbers dsm_numbers = {
+	.cap_noaudit = CAP_OPT_NOAUDIT,
+	.perf_open = PERF_SECURITY_OPEN,
+	.ptrace_attach = PTRACE_MODE_ATTACH,
+	.ptrace_fscreds = PTRACE_MODE_FSCREDS,
+	.ptrace_noaudit = PTRACE_MODE_NOAUDIT,
+};
 
-	if (dsm_system_call() != __NR_setsockopt || in_compat_syscall())
-		return false;
-	syscall_get_arguments(current, task_pt_regs(current), args);
-	return args[1] == SOL_SOCKET && (args[2] == SO_SNDBUFFORCE || args[2] == SO_RCVBUFFORCE);
+#define REASON(name) [LOCKDOWN_##name] = #name
+
+/* The name of a lockdown reason, whose number differs between kernels. NULL for a reason that is not listed here. */
+const char *dsm_lockdown_name(u32 reason)
+{
+	static const char *const names[] = {
+		REASON(ACPI_TABLES), REASON(BPF_READ_KERNEL), REASON(BPF_WRITE_USER), REASON(DEBUGFS), REASON(DEV_MEM),
+		REASON(EFI_TEST), REASON(HIBERNATION), REASON(IOPORT), REASON(KCORE), REASON(KEXEC), REASON(KPROBES),
+		REASON(MMIOTRACE), REASON(MODULE_PARAMETERS), REASON(MODULE_SIGNATURE), REASON(MSR), REASON(PCI_ACCESS),
+		REASON(PCMCIA_CIS), REASON(PERF), REASON(TIOCSSERIAL), REASON(TRACEFS), REASON(XFRM_SECRET),
+	};
+
+	return reason < ARRAY_SIZE(names) ? names[reason] : NULL;
 }
 
-/* sd_pid_notify() tries to send in another process's name, and falls back to its own. */
-static bool sends_credentials(void)
+/* Copies the six arguments of the running system call. */
+void dsm_call_arguments(unsigned long *arguments)
 {
-	unsigned long args[6];
-	const struct socket *sock;
-	struct file *file;
-	bool is_unix;
+	syscall_get_arguments(current, task_pt_regs(current), arguments);
+}
 
-	if (dsm_system_call() != __NR_sendmsg || in_compat_syscall() || !current->files)
-		return false;
-	syscall_get_arguments(current, task_pt_regs(current), args);
-	file = fget(args[0]);
-	if (!file)
-		return false;
-	sock = sock_from_file(file);
-	is_unix = sock && sock->sk && sock->sk->sk_family == AF_UNIX;
-	fput(file);
+/* Whether a descriptor of the running process is an AF_UNIX socket. */
+bool dsm_is_unix_socket(u32 fd)
+{
+	struct file *file = current->files ? fget(fd) : NULL;
+	const struct socket *sock = file ? sock_from_file(file) : NULL;
+	const bool is_unix = sock && sock->sk && sock->sk->sk_family == AF_UNIX;
+
+	if (file)
+		fput(file);
 	return is_unix;
 }
 
-/* Some file systems ask whether to show the attributes in `trusted.`, such as the marks of marks.c. */
-static bool lists_attributes(void)
-{
-	const u32 call = in_compat_syscall() ? 0 : dsm_system_call();
-
-	return call == __NR_listxattr || call == __NR_llistxattr || call == __NR_flistxattr;
-}
-
-bool dsm_capability_quiet(u32 opts)
-{
-	return opts & CAP_OPT_NOAUDIT || forces_buffer_size() || sends_credentials() || lists_attributes();
-}
-
-u32 dsm_look_of_ptrace(u32 mode)
-{
-	if (mode & PTRACE_MODE_NOAUDIT)
-		return DSM_LOOK_UNASKED;
-	return mode & PTRACE_MODE_ATTACH ? DSM_LOOK_ATTACHING : DSM_LOOK_READING;
-}
-
-/* Whether it reads a file in /proc. System calls such as perf_event_open() and kcmp() use the real credentials. */
-bool dsm_ptrace_reads_proc(u32 mode)
-{
-	return (mode & (PTRACE_MODE_FSCREDS | PTRACE_MODE_ATTACH)) == PTRACE_MODE_FSCREDS;
-}
-
-/* These numbers change between kernels. The debuggers of a halted kernel are asked nothing. */
-u32 dsm_part_of_lockdown(u32 reason)
-{
-	switch (reason) {
-	case LOCKDOWN_MODULE_SIGNATURE:
-	case LOCKDOWN_MODULE_PARAMETERS:
-		return DSM_PART_LOAD_MODULE;
-	case LOCKDOWN_DEV_MEM:
-	case LOCKDOWN_EFI_TEST:
-	case LOCKDOWN_PCI_ACCESS:
-	case LOCKDOWN_IOPORT:
-	case LOCKDOWN_MSR:
-	case LOCKDOWN_ACPI_TABLES:
-	case LOCKDOWN_PCMCIA_CIS:
-	case LOCKDOWN_TIOCSSERIAL:
-		return DSM_PART_RAW_IO;
-	case LOCKDOWN_KEXEC:
-	case LOCKDOWN_HIBERNATION:
-		return DSM_PART_BOOT;
-	case LOCKDOWN_MMIOTRACE:
-	case LOCKDOWN_DEBUGFS:
-	case LOCKDOWN_KCORE:
-	case LOCKDOWN_KPROBES:
-	case LOCKDOWN_PERF:
-	case LOCKDOWN_TRACEFS:
-		return DSM_PART_TRACE_KERNEL;
-	case LOCKDOWN_BPF_WRITE_USER:
-	case LOCKDOWN_BPF_READ_KERNEL:
-		return DSM_PART_BPF;
-	case LOCKDOWN_XFRM_SECRET:
-		return DSM_PART_NET_ADMIN;
-	default:
-		return DSM_PART_NONE;
-	}
-}
-
-/* A process may measure itself; whom else is a matter of zones. */
-u32 dsm_part_of_perf(int type)
-{
-	return type == PERF_SECURITY_OPEN ? DSM_PART_NONE : DSM_PART_TRACE_KERNEL;
-}
-
-/* The first names below the file system's root; empty where there is none. Under rcu_read_lock. */
+/* Finds the first names of a file's path within its file system. Missing names are empty. Under rcu_read_lock. */
 void dsm_top_names(const struct dentry *dentry, const char *name[DSM_TOP_NAMES])
 {
 	unsigned int depth, i;
@@ -145,15 +86,15 @@ void dsm_top_names(const struct dentry *dentry, const char *name[DSM_TOP_NAMES])
 	}
 }
 
-/* Whether the running process is in a network that a user has made, with a name space of his own. */
+/* Whether the running process's network namespace belongs to a user namespace other than the initial one. */
 static bool in_network_of_a_user(void)
 {
 	return current->nsproxy && current->nsproxy->net_ns->user_ns != &init_user_ns;
 }
 
 /*
- * Whether the running process would find this sysctl by its name. Of the network it finds its own, but
- * it may have kept another one's (O_PATH) from where it was before.
+ * Whether a lookup by the running process would find this sysctl. A lookup finds those of the process's own network
+ * namespace, but an O_PATH descriptor can still lead to one of an earlier namespace.
  */
 static bool is_seen(const struct dentry *dentry)
 {
@@ -163,15 +104,15 @@ static bool is_seen(const struct dentry *dentry)
 	       !dentry->d_op->d_compare(dentry, name->len, (const char *)name->name, name);
 }
 
-/* Whether a sysctl is of such a network, in which the running process is. Under rcu_read_lock. */
+/* Whether a sysctl belongs to the running process's network namespace, and a user has created that. Under rcu_read_lock. */
 bool dsm_is_users_own_sysctl(const struct dentry *dentry)
 {
 	return in_network_of_a_user() && is_seen(dentry);
 }
 
 /*
- * The process in whose directory of /proc a file lies; NULL if it is no more. It is not freed as long as
- * the caller holds the RCU read lock.
+ * The process whose directory in /proc contains a file, or NULL if it has exited. The pointer is valid while the caller
+ * holds the RCU read lock.
  */
 const struct task_struct *dsm_process_of_file(const struct file *file)
 {
@@ -197,7 +138,7 @@ bool dsm_is_process_entry(const struct dentry *dentry, const char *entry)
 	return !strcmp(name[strcmp(name[1], "task") ? 1 : 3], entry);
 }
 
-/* No header has it. */
+/* No kernel header defines it. */
 #define DSM_PPP_MAJOR 108
 
 static bool is_tun(const struct inode *inode)
@@ -229,26 +170,16 @@ bool dsm_is_users_tun(const struct file *file)
 	return file->f_cred->user_ns != &init_user_ns && is_tun(file_inode(file));
 }
 
-/*
- * Whether the process passes over whose a file is, root's too. The kernel lets it do so from any name space of users
- * that maps the file's owner, and root of a zone can make one that maps root.
- */
-static bool overrides(void)
+void dsm_identity(struct dsm_identity *out)
 {
-	return cap_raised(current_cred()->cap_effective, CAP_DAC_OVERRIDE) &&
-	       kuid_has_mapping(current_user_ns(), GLOBAL_ROOT_UID);
-}
-
-/*
- * Whether root's uid, or the right to ignore owners, gives the process its access to a file. Who may move processes between
- * cgroups also depends on the file of the cgroup above both, and in the old hierarchies on the effective uid.
- */
-bool dsm_opens_as_root(const struct dentry *dentry, bool is_cgroups)
-{
-	const struct inode *inode = d_inode_rcu(dentry);
-
-	return !inode || uid_eq(inode->i_uid, GLOBAL_ROOT_UID) || overrides() ||
-	       (is_cgroups && (uid_eq(current_fsuid(), GLOBAL_ROOT_UID) || uid_eq(current_euid(), GLOBAL_ROOT_UID)));
+	*out = (struct dsm_identity){
+		.real_user = __kuid_val(current_uid()),
+		.effective_user = __kuid_val(current_euid()),
+		.file_user = __kuid_val(current_fsuid()),
+		.has_dac_override = cap_raised(current_cred()->cap_effective, CAP_DAC_OVERRIDE),
+		.maps_root = kuid_has_mapping(current_user_ns(), GLOBAL_ROOT_UID),
+		.in_initial_namespace = current_user_ns() == &init_user_ns,
+	};
 }
 
 void dsm_opened_file(const struct file *file, struct dsm_file *out)
@@ -269,18 +200,6 @@ void dsm_opened_file(const struct file *file, struct dsm_file *out)
 u64 dsm_file_system(const struct dentry *dentry)
 {
 	return dentry->d_sb->s_magic;
-}
-
-/*
- * A process may be made in another cgroup than its maker's (CLONE_INTO_CGROUP), without that cgroup's file being opened.
- * It takes what it takes to open it: whose the cgroup is, is not known yet, but only root can have one of root's.
- */
-u32 dsm_part_of_clone(u64 flags)
-{
-	if (!(flags & CLONE_INTO_CGROUP))
-		return DSM_PART_NONE;
-	return uid_eq(current_fsuid(), GLOBAL_ROOT_UID) || overrides() ? DSM_PART_SYS_ADMIN :
-									 DSM_PART_NONE;
 }
 
 bool dsm_changes_access(const struct iattr *attr)

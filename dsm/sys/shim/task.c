@@ -393,7 +393,7 @@ bool dsm_cred_lent(const struct cred *cred)
 	return in_task() && cred == current_cred() && cred != current_real_cred();
 }
 
-/* The system call that the running task is in; 0 where there is none, which is read(2) to the rest. */
+/* The number of the running system call, or 0 outside one. No caller needs to recognise the call that has number 0. */
 u32 dsm_system_call(void)
 {
 	int number;
@@ -402,6 +402,12 @@ u32 dsm_system_call(void)
 		return 0;
 	number = syscall_get_nr(current, task_pt_regs(current));
 	return number > 0 ? number : 0;
+}
+
+/* The same, but 0 for a 32-bit program's call, whose number and arguments have another meaning. */
+u32 dsm_native_call(void)
+{
+	return in_compat_syscall() ? 0 : dsm_system_call();
 }
 
 /* Whether the running task is in a system call that receives many messages, of which hooks see the first. */

@@ -28,6 +28,90 @@ pub enum Part {
     Machine(SystemPermission),
 }
 
+/// Why the kernel checks one process's access to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Look {
+    /// The process has not requested it: the kernel only decides how much to show.
+    Unasked,
+    /// The process reads the other's state, as `ps` does.
+    Reading,
+    /// The process takes control of the other.
+    Attaching,
+}
+
+/// The flags of a ptrace access check.
+#[derive(Clone, Copy, Debug)]
+pub struct TraceMode {
+    /// `PTRACE_MODE_ATTACH`.
+    pub attaches: bool,
+    /// `PTRACE_MODE_FSCREDS`.
+    pub uses_file_user: bool,
+    /// `PTRACE_MODE_NOAUDIT`.
+    pub is_unaudited: bool,
+}
+
+impl TraceMode {
+    /// Why the kernel checks.
+    #[inline]
+    pub fn look(self) -> Look {
+        match (self.is_unaudited, self.attaches) {
+            (true, _) => Look::Unasked,
+            (false, true) => Look::Attaching,
+            (false, false) => Look::Reading,
+        }
+    }
+
+    /// Whether a file in /proc is read. System calls such as `perf_event_open` and `kcmp` use the real uid instead.
+    #[inline]
+    pub fn reads_proc(self) -> bool {
+        self.uses_file_user && !self.attaches
+    }
+}
+
+/// A process's credentials. The uids are those of the initial user namespace.
+#[derive(Clone, Copy, Debug)]
+pub struct Identity {
+    /// The real uid.
+    pub real_user: u32,
+    /// The effective uid.
+    pub effective_user: u32,
+    /// The uid with which it accesses files.
+    pub file_user: u32,
+    /// It has `CAP_DAC_OVERRIDE` in its user namespace.
+    pub has_dac_override: bool,
+    /// Its user namespace maps the machine's root.
+    pub maps_root: bool,
+    /// Its user namespace is the initial one.
+    pub in_initial_namespace: bool,
+}
+
+const ROOT: u32 = 0;
+
+impl Identity {
+    /// Whether it is the machine's root user, outside any user namespace.
+    #[inline]
+    pub fn is_superuser(self) -> bool {
+        self.real_user == ROOT && self.file_user == ROOT && self.in_initial_namespace
+    }
+
+    /// Whether it may ignore the mode of root's files. The kernel allows that in any user namespace that maps the file's
+    /// owner, and a zone's root can create one that maps root.
+    #[inline]
+    fn overrides_root(self) -> bool {
+        self.has_dac_override && self.maps_root
+    }
+
+    /// Whether root's uid, or the right to ignore owners, gives it its access to a file on the file system `magic`. An
+    /// unknown owner counts as root.
+    #[inline]
+    pub fn opens_as_root(self, owner: Option<u32>, magic: u64) -> bool {
+        owner.is_none_or(|owner| owner == ROOT)
+            || self.overrides_root()
+            // Moving a process between cgroups also needs a file of their common ancestor, or in version 1 the effective uid.
+            || is_cgroups(magic) && (self.file_user == ROOT || self.effective_user == ROOT)
+    }
+}
+
 /// The first names of a path below the root of its file system; empty where it has none.
 pub type TopNames<'a> = [&'a [u8]; 4];
 
@@ -84,6 +168,38 @@ pub fn of_capability(capability: i32) -> Option<Capability> {
         SYS_TIME => SetTime,
         _ => return None,
     }))
+}
+
+/// The permission for an operation that lockdown would refuse, by the name of its `LOCKDOWN_` reason. Other reasons need
+/// none, such as those of the debuggers of a halted kernel.
+pub fn of_lockdown(reason: &[u8]) -> Option<SystemPermission> {
+    Some(match reason {
+        b"MODULE_SIGNATURE" | b"MODULE_PARAMETERS" => LoadModule,
+        b"DEV_MEM" | b"EFI_TEST" | b"PCI_ACCESS" | b"IOPORT" | b"MSR" => RawIo,
+        b"ACPI_TABLES" | b"PCMCIA_CIS" | b"TIOCSSERIAL" => RawIo,
+        b"KEXEC" | b"HIBERNATION" => Boot,
+        b"MMIOTRACE" | b"DEBUGFS" | b"KCORE" | b"KPROBES" | b"PERF" | b"TRACEFS" => TraceKernel,
+        b"BPF_WRITE_USER" | b"BPF_READ_KERNEL" => Bpf,
+        b"XFRM_SECRET" => NetAdmin,
+        _ => return None,
+    })
+}
+
+/// The permission for a check of `perf_event_open`. The first check, of the call itself, needs none: a process may measure
+/// itself, and zones decide which other processes it may measure. The others are about the kernel or a whole CPU.
+#[inline]
+pub fn of_perf(is_call_itself: bool) -> Option<SystemPermission> {
+    (!is_call_itself).then_some(TraceKernel)
+}
+
+/// The permission for creating a task with these `clone` flags. `CLONE_INTO_CGROUP` starts it in another cgroup without
+/// opening that cgroup's file, so it needs what the open would. The hook does not know the cgroup's owner, but only root can
+/// use one of root's.
+#[inline]
+pub fn of_clone(flags: u64, creator: impl FnOnce() -> Identity) -> Option<SystemPermission> {
+    const INTO_CGROUP: u64 = 1 << 33;
+    let is_root = |it: Identity| it.file_user == ROOT || it.overrides_root();
+    (flags & INTO_CGROUP != 0 && is_root(creator())).then_some(SysAdmin)
 }
 
 /// What a character device belongs to. A vhost device uses a packet socket or tunnel without a check for each call.

@@ -40,6 +40,7 @@ mod sctp;
 pub mod seal;
 pub mod signers;
 pub mod spool;
+pub mod system_call;
 pub mod tag;
 pub mod told;
 pub mod unix;

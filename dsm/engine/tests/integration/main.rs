@@ -17,6 +17,7 @@ mod seal;
 mod services;
 mod signers;
 mod spool;
+mod system_call;
 mod tag;
 mod text;
 mod userdb;
