@@ -5,14 +5,14 @@
 use super::define::entries;
 use super::errno::errno;
 use super::inode::on_change;
-use crate::engine::files::Access;
+use crate::engine::files::{Access, Change};
 use crate::engine::machine::{Part, PROC};
-use crate::hooks::files::{self, deputies, links, planted, strict, Change};
+use crate::hooks::files::{self, deputies, links, planted, strict};
 use crate::hooks::packets::protocols::Kind;
 use crate::hooks::processes::{machine, process};
 use crate::hooks::sockets::create;
 use crate::sys::bindings;
-use crate::sys::files::{Dentry, Pinned};
+use crate::sys::files::{self as sys, Dentry, Pinned};
 use crate::sys::sync::ptrmap;
 use crate::sys::system;
 use kernel::ffi::{c_int, c_void};
@@ -74,13 +74,13 @@ unsafe fn on_command(file: *const bindings::file, hook: &'static str) -> c_int {
 /// `file` is an open file.
 unsafe fn on_ioctl(file: *const bindings::file, command: u32, hook: &'static str) -> c_int {
     // SAFETY: by the caller's promise.
-    match unsafe { bindings::dsm_change_of_ioctl(file, command) } {
+    match Change::of_ioctl(unsafe { sys::mode_of(file) }, command) {
         // SAFETY: as above.
-        bindings::DSM_CHANGE_NONE => unsafe { on_device(file, hook) },
+        None => unsafe { on_device(file, hook) },
         // SAFETY: as above.
-        bindings::DSM_CHANGE_COMMAND => unsafe { on_command(file, hook) },
+        Some(Change::Command) => unsafe { on_command(file, hook) },
         // SAFETY: as above.
-        change => on_change(unsafe { Dentry::of_file(file) }, change, hook),
+        Some(change) => on_change(unsafe { Dentry::of_file(file) }, change, hook),
     }
 }
 
@@ -152,7 +152,7 @@ entries! {
 
     fn dsm_on_command(file: *const bindings::file) -> c_int {
         // SAFETY: the hook's argument.
-        unsafe { on_command(file, "uring_cmd") }
+        unsafe { if sys::mode_of(file).is_device() { on_command(file, "uring_cmd") } else { 0 } }
     }
 
     fn dsm_on_pid_file(file: *const bindings::dentry) -> c_int {

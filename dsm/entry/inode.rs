@@ -4,31 +4,23 @@
 
 use super::define::entries;
 use super::errno::{errno, status};
-use crate::engine::files::Access;
+use crate::engine::files::{Access, Change, InodeMode};
 use crate::engine::ScId;
-use crate::hooks::files::{self, links, mounting, shared, Change, Creation, Obstacle};
+use crate::hooks::files::{self, links, mounting, shared, Creation, Obstacle};
 use crate::hooks::processes::{exec, machine};
 use crate::hooks::sockets::option;
 use crate::state::{self, objects, tasks};
 use crate::sys::files::{self as sys, Dentry, Inode, Pinned};
-use crate::sys::sync::ptrmap::Held;
+use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::{Replacement, TaskRef};
 use crate::sys::{bindings, errors, system};
 use kernel::ffi::{c_char, c_int, c_void};
 use kernel::prelude::*;
 use kernel::str::CStrExt;
 
-/// Checks what the shim says that an operation does to a file.
+/// Checks an operation that changes a file.
 #[inline(always)]
-pub(super) fn on_change(file: Dentry<'_>, change: u32, hook: &'static str) -> c_int {
-    let change = match change {
-        bindings::DSM_CHANGE_NONE => return 0,
-        bindings::DSM_CHANGE_CONTENT => Change::Content,
-        bindings::DSM_CHANGE_OWNER => Change::Owner,
-        bindings::DSM_CHANGE_SET_ID => Change::SetId,
-        bindings::DSM_CHANGE_SNAPSHOT => Change::Snapshot,
-        _ => Change::Attributes,
-    };
+pub(super) fn on_change(file: Dentry<'_>, change: Change, hook: &'static str) -> c_int {
     errno(files::change(file, change, hook), EACCES)
 }
 
@@ -39,7 +31,7 @@ unsafe fn on_attributes(file: *const bindings::dentry, hook: &'static str) -> c_
     on_change(
         // SAFETY: by the caller's promise.
         unsafe { Dentry::from_raw(file) },
-        bindings::DSM_CHANGE_ATTRIBUTES,
+        Change::Attributes,
         hook,
     )
 }
@@ -72,9 +64,9 @@ unsafe fn on_extended(
     let (file, name) = unsafe { (Dentry::from_raw(file), CStr::from_char_ptr(name)) };
     match errno(option::attribute(name), EPERM) {
         0 if sets && name.to_bytes() == b"security.capability" => {
-            on_change(file, bindings::DSM_CHANGE_SET_ID, hook)
+            on_change(file, Change::SetId, hook)
         }
-        0 => on_change(file, bindings::DSM_CHANGE_ATTRIBUTES, hook),
+        0 => on_change(file, Change::Attributes, hook),
         refusal => refusal,
     }
 }
@@ -111,7 +103,7 @@ entries! {
     }
 
     fn dsm_hook_inode_create(_directory: *mut bindings::inode, name: *mut bindings::dentry, mode: u16) -> c_int {
-        let creation = if sys::is_set_id(mode.into()) { Creation::SetId } else { Creation::Ordinary };
+        let creation = if InodeMode(mode.into()).is_set_id() { Creation::SetId } else { Creation::Ordinary };
         // SAFETY: the hook's argument.
         unsafe { on_creation(name, creation, "inode_create") }
     }
@@ -125,7 +117,7 @@ entries! {
         // An overlay marks a removed file with device 0.
         let creation = match (mode & 0o17_0000, device) {
             (0o02_0000, 1..) | (0o06_0000, _) => Creation::Device,
-            (0 | 0o10_0000, _) if sys::is_set_id(mode.into()) => Creation::SetId,
+            (0 | 0o10_0000, _) if InodeMode(mode.into()).is_set_id() => Creation::SetId,
             _ => Creation::Ordinary,
         };
         // SAFETY: the hook's argument.
@@ -168,10 +160,7 @@ entries! {
         // SAFETY: the hook's arguments.
         let (file, name, replacement) = unsafe { (Dentry::from_raw(source), Dentry::from_raw(target), Replacement::of(source, target)) };
         status(files::rename(file, name).map_err(of_obstacle).and_then(|()| {
-            // SAFETY: the hook's arguments, whose directories are locked.
-            if unsafe { bindings::dsm_may_redirect(source, target) } {
-                links::renaming(file, name)?;
-            }
+            links::renaming(file, name)?;
             replacement.as_ref().map_or(Ok(()), exec::replaced)
         }))
     }
@@ -182,12 +171,12 @@ entries! {
         attributes: *mut bindings::iattr,
     ) -> c_int {
         // SAFETY: the hook's arguments.
-        let (part, change, file) = unsafe {
-            (system::of_chown(file, attributes), bindings::dsm_change_of_attributes(file, attributes), Dentry::from_raw(file))
-        };
+        let attributes = unsafe { sys::new_attributes(file, attributes) };
+        // SAFETY: the hook's argument.
+        let (part, file) = unsafe { (system::of_chown(file, &attributes), Dentry::from_raw(file)) };
         match part {
             Some(part) => errno(machine::access(part, "inode_setattr"), EACCES),
-            None => on_change(file, change, "inode_setattr"),
+            None => attributes.change().map_or(0, |change| on_change(file, change, "inode_setattr")),
         }
     }
 
@@ -220,8 +209,8 @@ entries! {
         _acl: *mut bindings::posix_acl,
     ) -> c_int {
         // SAFETY: the hook's argument.
-        let (change, file) = unsafe { (bindings::dsm_change_of_acl(file), Dentry::from_raw(file)) };
-        on_change(file, change, "inode_set_acl")
+        let file = unsafe { Dentry::from_raw(file) };
+        on_change(file, Change::of_acl(ptrmap::read(|held| file.mode(held))), "inode_set_acl")
     }
 
     fn dsm_hook_inode_remove_acl(_idmap: *mut bindings::mnt_idmap, file: *mut bindings::dentry, _name: *const c_char) -> c_int {

@@ -17,7 +17,7 @@ pub(crate) mod shared;
 pub(crate) mod strict;
 
 use super::{Refused, Verdict};
-use crate::engine::files::{Access, Area, Closure, FileMode, Request};
+use crate::engine::files::{Access, Area, Change, Closure, FileMode, Request};
 use crate::engine::ScId;
 use crate::state::{files, followed, policy, tasks};
 use crate::sys::files::{self as sys, Dentry, Room};
@@ -38,26 +38,6 @@ impl From<Refused> for Obstacle {
     fn from(_: Refused) -> Self {
         Self::Denied
     }
-}
-
-/// What an operation does to an existing file.
-#[derive(Clone, Copy)]
-pub(crate) enum Change {
-    /// Changes the file's data, size or times.
-    Content,
-    /// Changes the file's group, mode or other attributes.
-    Attributes,
-    /// Gives the file to another uid.
-    Owner,
-    /// Makes the file a set-id program, or gives it capabilities.
-    SetId,
-    /// Creates or deletes a btrfs snapshot in the directory. A snapshot exposes copies of files
-    /// from elsewhere.
-    Snapshot,
-    /// Sends a command (ioctl) to a device.
-    Command,
-    /// Removes the file.
-    Removal,
 }
 
 /// The kind of file that is about to be created.

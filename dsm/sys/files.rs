@@ -7,7 +7,7 @@ use super::net::Sleeper;
 use super::sync::ptrmap::Held;
 use super::system;
 use super::task::CredRef;
-use crate::engine::files::{Memory, NFS};
+use crate::engine::files::{InodeMode, Memory, NewAttributes, NFS};
 use core::marker::PhantomData;
 use core::mem::MaybeUninit;
 use kernel::alloc::KVVec;
@@ -187,6 +187,11 @@ impl<'a> Dentry<'a> {
         unsafe { bindings::dsm_mark_soon(self.0, id, zone) };
     }
 
+    /// The mode of its file, or 0 if it has none.
+    pub(crate) fn mode(self, held: &Held<'_>) -> InodeMode {
+        InodeMode(self.inode(held).map_or(0, |it| it.mode))
+    }
+
     /// Its file.
     pub(crate) fn inode(self, _held: &Held<'_>) -> Option<Inode> {
         let mut inode = Inode::default();
@@ -278,13 +283,44 @@ impl Inode {
 
     /// Whether it is a program that runs as its owner or its group.
     pub(crate) fn is_set_id(&self) -> bool {
-        self.mode & Self::TYPE == 0o10_0000 && is_set_id(self.mode)
+        InodeMode(self.mode).is_regular() && InodeMode(self.mode).is_set_id()
     }
 }
 
-/// Whether a regular file of this mode runs as its owner or its group.
-pub(crate) fn is_set_id(mode: u32) -> bool {
-    mode & 0o4000 != 0 || mode & 0o2010 == 0o2010
+/// The mode of an open file.
+///
+/// # Safety
+///
+/// `file` is an open file.
+#[inline(always)]
+pub(crate) unsafe fn mode_of(file: *const bindings::file) -> InodeMode {
+    // SAFETY: by the caller's promise.
+    InodeMode(unsafe { bindings::dsm_file_mode(file) })
+}
+
+/// Decodes a request to change a file's attributes.
+///
+/// # Safety
+///
+/// These are the arguments of the hook `inode_setattr`.
+#[inline]
+pub(crate) unsafe fn new_attributes(
+    file: *const bindings::dentry,
+    attributes: *const bindings::iattr,
+) -> NewAttributes {
+    let mut raw = bindings::dsm_attributes::default();
+    // SAFETY: by the caller's promise; `raw` outlives the call.
+    unsafe { bindings::dsm_attributes(file, attributes, &mut raw) };
+    NewAttributes {
+        old_mode: InodeMode(raw.old_mode),
+        old_user: raw.old_user,
+        mode: raw.sets_mode.then_some(InodeMode(raw.mode)),
+        user: raw.sets_user.then_some(raw.user),
+        sets_group: raw.sets_group,
+        sets_size: raw.sets_size,
+        is_forced: raw.is_forced,
+        is_by_writer: raw.is_by_writer,
+    }
 }
 
 /// With whose credentials the running task acts.

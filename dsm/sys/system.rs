@@ -6,6 +6,7 @@ use super::bindings;
 use super::files::Dentry;
 use super::sync::ptrmap::{self, Held};
 use super::task::TaskRef;
+use crate::engine::files::NewAttributes;
 use crate::engine::machine::{self, Capability, Identity, Part, TraceMode};
 use crate::engine::system_call::{Architecture, SystemCall};
 use crate::engine::SystemPermission;
@@ -166,11 +167,14 @@ pub(crate) unsafe fn process_of<'a>(
 #[inline]
 pub(crate) unsafe fn of_chown(
     dentry: *const bindings::dentry,
-    attributes: *const bindings::iattr,
+    attributes: &NewAttributes,
 ) -> Option<SystemPermission> {
+    if !attributes.changes_access() {
+        return None;
+    }
     // SAFETY: by the caller's promise.
-    match unsafe { bindings::dsm_changes_access(attributes).then(|| of_kernel_file(dentry)) } {
-        Some(Part::Machine(permission)) => Some(permission),
+    match unsafe { of_kernel_file(dentry) } {
+        Part::Machine(permission) => Some(permission),
         _ => None,
     }
 }

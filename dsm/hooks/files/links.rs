@@ -13,7 +13,8 @@ use super::check::{is_checked, Check};
 use super::object::{Use, MAX_DEPTH};
 use super::planted::{self, Exposure};
 use crate::engine::files::{
-    leads_within, levels_up, stays_below, with_move, Access, FileMode, PathBuf, Position,
+    leads_within, levels_up, may_redirect, stays_below, with_move, Access, FileMode, PathBuf,
+    Position,
 };
 use crate::engine::{machine, ScId};
 use crate::hooks::{Refused, Verdict};
@@ -305,6 +306,10 @@ pub(crate) fn changing(link: Dentry<'_>) {
 /// symbolic link along a path in the policy, or move a directory that contains the source of a bind
 /// mount. Sleeps.
 pub(crate) fn renaming(file: Dentry<'_>, name: Dentry<'_>) -> Result {
+    let source = ptrmap::read(|held| file.mode(held));
+    if !may_redirect(source, name.is_link(), name.name(&mut [0; 255])) {
+        return Ok(());
+    }
     changing(file);
     changing(name);
     let moves_a_root = |held: &Held<'_>| {

@@ -1,17 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
-/* Where a file is, what it is, and what an operation does to it. Also the hooks that every open and every inode pass. */
+/* Reads a file's position and attributes for engine/files, which decides. Also has the hooks for each open and each inode. */
 #include <linux/backing-dev.h>
-#include <linux/btrfs.h>
 #include <linux/compat.h>
 #include <linux/cred.h>
 #include <linux/dcache.h>
 #include <linux/delayed_call.h>
-#include <linux/fiemap.h>
 #include <linux/file.h>
 #include <linux/fs.h>
 #include <linux/fs_struct.h>
-#include <linux/fscrypt.h>
-#include <linux/fsverity.h>
 #include <linux/io_uring/cmd.h>
 #include <linux/ipc.h>
 #include <linux/jhash.h>
@@ -19,7 +15,6 @@
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/seqlock.h>
-#include <linux/termios.h>
 #include <linux/tty.h>
 #include <linux/uaccess.h>
 #include <linux/un.h>
@@ -259,12 +254,6 @@ bool dsm_is_link(const struct dentry *dentry)
 	return d_is_symlink(dentry);
 }
 
-/* Whether a rename can change where a listed path or a home directory is. The caller has locked both directories. */
-bool dsm_may_redirect(const struct dentry *source, const struct dentry *target)
-{
-	return !d_is_reg(source) || d_is_symlink(target) || !strcmp((const char *)target->d_name.name, "passwd");
-}
-
 /* Copies as much of its name as fits, and returns that length. */
 size_t dsm_name(const struct dentry *dentry, u8 *name, size_t size)
 {
@@ -369,32 +358,28 @@ bool dsm_opens_by_handle(void)
 	return unlikely(is_open_by_handle(syscall_get_nr(current, task_pt_regs(current))));
 }
 
-static bool is_set_id(umode_t mode)
+u32 dsm_file_mode(const struct file *file)
 {
-	return mode & S_ISUID || (mode & (S_ISGID | S_IXGRP)) == (S_ISGID | S_IXGRP);
+	return file_inode(file)->i_mode;
 }
 
-/*
- * What is done through a descriptor that is open for writing was allowed when that was opened. The kernel forces the
- * removal of set-id bits, by itself or together with a truncation.
- */
-u32 dsm_change_of_attributes(const struct dentry *dentry, const struct iattr *attr)
+/* Decodes the arguments of the hook inode_setattr. A field of `attr` is valid only if its flag is set. */
+void dsm_attributes(const struct dentry *dentry, const struct iattr *attr, struct dsm_attributes *out)
 {
 	const unsigned int valid = attr->ia_valid;
 
-	if ((valid & (ATTR_FORCE | ATTR_SIZE)) == ATTR_FORCE || (valid & ATTR_FILE && attr->ia_file->f_mode & FMODE_WRITE))
-		return DSM_CHANGE_NONE;
-	if (valid & ATTR_MODE && d_is_reg(dentry) && is_set_id(attr->ia_mode))
-		return DSM_CHANGE_SET_ID;
-	if (valid & ATTR_UID && !uid_eq(attr->ia_uid, d_inode(dentry)->i_uid))
-		return DSM_CHANGE_OWNER;
-	return valid & (ATTR_MODE | ATTR_UID | ATTR_GID) ? DSM_CHANGE_ATTRIBUTES : DSM_CHANGE_CONTENT;
-}
-
-/* An ACL can add the group's permission to execute, which completes a set-group-ID program. */
-u32 dsm_change_of_acl(const struct dentry *dentry)
-{
-	return d_is_reg(dentry) && d_inode(dentry)->i_mode & S_ISGID ? DSM_CHANGE_SET_ID : DSM_CHANGE_ATTRIBUTES;
+	*out = (struct dsm_attributes){
+		.old_mode = d_inode(dentry)->i_mode,
+		.old_user = __kuid_val(d_inode(dentry)->i_uid),
+		.mode = valid & ATTR_MODE ? attr->ia_mode : 0,
+		.user = valid & ATTR_UID ? __kuid_val(attr->ia_uid) : 0,
+		.sets_mode = valid & ATTR_MODE,
+		.sets_user = valid & ATTR_UID,
+		.sets_group = valid & ATTR_GID,
+		.sets_size = valid & ATTR_SIZE,
+		.is_forced = valid & ATTR_FORCE,
+		.is_by_writer = valid & ATTR_FILE && attr->ia_file->f_mode & FMODE_WRITE,
+	};
 }
 
 static inline bool is_device(umode_t mode)
@@ -402,58 +387,9 @@ static inline bool is_device(umode_t mode)
 	return S_ISCHR(mode) || S_ISBLK(mode);
 }
 
-/* An ioctl needs no descriptor that is open for writing, and passes no other hook. So one that is not known is a change. */
-u32 dsm_change_of_ioctl(const struct file *file, u32 command)
-{
-	const umode_t mode = file_inode(file)->i_mode;
-
-	if (!S_ISREG(mode) && !S_ISDIR(mode) && !is_device(mode))
-		return DSM_CHANGE_NONE;
-	switch (command) {
-	case FIOASYNC:
-	case FIOCLEX:
-	case FIONBIO:
-	case FIONCLEX:
-	case FIONREAD:
-	case TCGETS:
-	case TCGETS2:
-	case TIOCGPGRP:
-	case TIOCGWINSZ:
-		return DSM_CHANGE_NONE;
-	}
-	if (is_device(mode))
-		return DSM_CHANGE_COMMAND;
-	switch (command) {
-	case BTRFS_IOC_DEV_INFO:
-	case BTRFS_IOC_INO_LOOKUP:
-	case BTRFS_IOC_INO_LOOKUP_USER:
-	case BTRFS_IOC_SPACE_INFO:
-	case FIBMAP:
-	case FIGETBSZ:
-	case FIOQSIZE:
-	case FS_IOC_FIEMAP:
-	case FS_IOC_GET_ENCRYPTION_KEY_STATUS:
-	case FS_IOC_GET_ENCRYPTION_POLICY:
-	case FS_IOC_GET_ENCRYPTION_POLICY_EX:
-	case FS_IOC_MEASURE_VERITY:
-	case FS_IOC_READ_VERITY_METADATA:
-		return DSM_CHANGE_NONE;
-	case BTRFS_IOC_SNAP_CREATE:
-	case BTRFS_IOC_SNAP_CREATE_V2:
-	case BTRFS_IOC_SNAP_DESTROY:
-	case BTRFS_IOC_SNAP_DESTROY_V2:
-		return DSM_CHANGE_SNAPSHOT;
-	/* Its number says that it reads. */
-	case FS_IOC_SET_ENCRYPTION_POLICY:
-		return DSM_CHANGE_ATTRIBUTES;
-	default:
-		return _IOC_DIR(command) == _IOC_READ ? DSM_CHANGE_NONE : DSM_CHANGE_ATTRIBUTES;
-	}
-}
-
 int dsm_hook_uring_cmd(struct io_uring_cmd *command)
 {
-	return is_device(file_inode(command->file)->i_mode) ? dsm_on_command(command->file) : 0;
+	return dsm_on_command(command->file);
 }
 
 u32 dsm_ipc_user(const struct kern_ipc_perm *object)

@@ -58,15 +58,10 @@ struct dsm_path {
 	struct dentry *dentry;
 };
 
-/* What an operation does to a file. */
-enum dsm_change {
-	DSM_CHANGE_NONE,
-	DSM_CHANGE_CONTENT,	/* its data, size or times */
-	DSM_CHANGE_ATTRIBUTES,
-	DSM_CHANGE_OWNER,
-	DSM_CHANGE_SET_ID,
-	DSM_CHANGE_SNAPSHOT,
-	DSM_CHANGE_COMMAND,	/* to a device */
+/* A change of a file's attributes. See NewAttributes in engine/files/operation.rs. */
+struct dsm_attributes {
+	u32 old_mode, old_user, mode, user;
+	bool sets_mode, sets_user, sets_group, sets_size, is_forced, is_by_writer;
 };
 
 /* files.c. Those that take a dentry need the RCU read lock, and accept one that RCU alone keeps. */
@@ -79,7 +74,6 @@ bool dsm_inode(const struct dentry *dentry, struct dsm_inode *out);
 bool dsm_is_local(const struct dentry *dentry);
 bool dsm_has_marks(const struct dentry *dentry);
 bool dsm_is_link(const struct dentry *dentry);
-bool dsm_may_redirect(const struct dentry *source, const struct dentry *target);
 size_t dsm_name(const struct dentry *dentry, u8 *name, size_t size);
 bool dsm_is_standard_stream(const struct dentry *dentry);
 bool dsm_is_controlling_terminal(const struct dentry *dentry);
@@ -90,9 +84,8 @@ const struct dentry *dsm_file_dentry(const struct file *file);
 const struct cred *dsm_lent_cred(bool *is_kernels);
 u32 dsm_acting_user(void);
 bool dsm_opens_by_handle(void);
-u32 dsm_change_of_attributes(const struct dentry *dentry, const struct iattr *attr);
-u32 dsm_change_of_acl(const struct dentry *dentry);
-u32 dsm_change_of_ioctl(const struct file *file, u32 command);
+u32 dsm_file_mode(const struct file *file);
+void dsm_attributes(const struct dentry *dentry, const struct iattr *attr, struct dsm_attributes *out);
 u32 dsm_ipc_user(const struct kern_ipc_perm *object);
 ssize_t dsm_read_link(const struct dentry *dentry, u8 *target, size_t size);	/* sleeps */
 

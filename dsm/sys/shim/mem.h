@@ -185,7 +185,6 @@ bool dsm_is_users_own_sysctl(const struct dentry *dentry);
 bool dsm_is_past_sockets(const struct file *file);
 bool dsm_is_users_tun(const struct file *file);
 const struct task_struct *dsm_process_of_file(const struct file *file);
-bool dsm_changes_access(const struct iattr *attr);
 
 /* In entry/machine.rs. */
 bool dsm_is_network_driver(const u8 *name, size_t len);

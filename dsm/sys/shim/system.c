@@ -201,8 +201,3 @@ u64 dsm_file_system(const struct dentry *dentry)
 {
 	return dentry->d_sb->s_magic;
 }
-
-bool dsm_changes_access(const struct iattr *attr)
-{
-	return attr->ia_valid & (ATTR_UID | ATTR_GID | ATTR_MODE);
-}

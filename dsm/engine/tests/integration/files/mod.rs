@@ -10,6 +10,7 @@ mod links;
 mod machine;
 mod model;
 mod mounts;
+mod operations;
 mod paths;
 mod strict;
 
