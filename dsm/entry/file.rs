@@ -5,16 +5,19 @@
 use super::define::entries;
 use super::errno::errno;
 use super::inode::on_change;
-use crate::engine::files::{Access, Change};
+use crate::engine::files::{Access, Change, InodeMode, Open, OpenChecks};
 use crate::engine::machine::{Part, PROC};
+use crate::engine::ScId;
 use crate::hooks::files::{self, deputies, links, planted, strict};
 use crate::hooks::packets::protocols::Kind;
 use crate::hooks::processes::{machine, process};
 use crate::hooks::sockets::create;
+use crate::state::tasks;
 use crate::sys::bindings;
 use crate::sys::files::{self as sys, Dentry, Pinned};
-use crate::sys::sync::ptrmap;
+use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::system;
+use crate::sys::task::TaskRef;
 use kernel::ffi::{c_int, c_void};
 use kernel::prelude::*;
 
@@ -113,8 +116,62 @@ unsafe fn on_proc(file: *const bindings::file, writes: bool) -> c_int {
     })
 }
 
+/// The fast path of a zone's open. It is compiled once for each `access`, so that reading pays for no check of writing.
+///
+/// # Safety
+///
+/// The shim has described the open, and holds `rcu_read_lock_sched`. `traced` is null, or the dentry whose position it has set.
+#[inline(always)]
+unsafe fn in_zone(
+    zone: ScId,
+    access: Access,
+    raw: *mut bindings::dsm_open,
+    traced: *const bindings::dentry,
+) -> OpenChecks {
+    // SAFETY: by the caller's promise.
+    let ((open, details), held) = unsafe { (sys::open(raw), Held::assume()) };
+    let writes = matches!(access, Access::Write);
+    Open { writes, ..open }.in_zone(
+        details,
+        #[inline(always)]
+        || {
+            !traced.is_null() && {
+                // SAFETY: by the caller's promise; the file holds its dentry.
+                let ((device, words), file) =
+                    unsafe { (sys::position(&raw mut (*raw).at), Dentry::from_raw(traced)) };
+                files::is_known_open(zone, file, (device, words), access, &held)
+            }
+        },
+    )
+}
+
 entries! {
-    fn dsm_on_open(file: *const bindings::file, is_known: bool) -> c_int {
+    fn dsm_zone_for_files(task: *const bindings::task_struct) -> u32 {
+        // SAFETY: the running task, under rcu_read_lock_sched.
+        let zone = unsafe { tasks::scid(TaskRef::from_raw(task), &Held::assume()) };
+        if zone.0 > ScId::DEFAULT.0 { zone.0 } else { 0 }
+    }
+
+    fn dsm_open_checks(mode: u32, writes: bool, has_disk: bool, is_init: bool) -> u32 {
+        Open { mode: InodeMode(mode), writes, has_disk }.outside_zones(is_init).0
+    }
+
+    fn dsm_zone_open_checks(zone: u32, raw: *mut bindings::dsm_open, traced: *const bindings::dentry) -> u32 {
+        // SAFETY: the shim has described the open, and holds rcu_read_lock_sched.
+        unsafe {
+            match (*raw).writes {
+                true => in_zone(ScId(zone), Access::Write, raw, traced).0,
+                false => in_zone(ScId(zone), Access::Read, raw, traced).0,
+            }
+        }
+    }
+
+    fn dsm_on_open(file: *const bindings::file, checks: u32) -> c_int {
+        let checks = OpenChecks(checks);
+        // SAFETY: the hook's argument.
+        if checks.has(OpenChecks::PID_FILE) && unsafe { bindings::dsm_init_opens(file) } != 0 {
+            return EACCES.to_errno();
+        }
         // SAFETY: the hook's argument.
         let opened = unsafe { system::opened(file) };
         // SAFETY: as above.
@@ -129,7 +186,7 @@ entries! {
             Part::Machine(part) => errno(machine::access(part, "file_open"), EACCES),
         };
         let is_closed = opened.is_closed_device();
-        if refusal != 0 || (is_known && !is_closed) {
+        if refusal != 0 || !(checks.has(OpenChecks::RULES) || is_closed) {
             return refusal;
         }
         // SAFETY: the hook's argument, which holds its dentry.

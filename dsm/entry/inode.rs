@@ -4,15 +4,14 @@
 
 use super::define::entries;
 use super::errno::{errno, status};
-use crate::engine::files::{Access, Change, InodeMode};
-use crate::engine::ScId;
+use crate::engine::files::{Change, InodeMode};
 use crate::hooks::files::{self, links, mounting, shared, Creation, Obstacle};
 use crate::hooks::processes::{exec, machine};
 use crate::hooks::sockets::option;
-use crate::state::{self, objects, tasks};
+use crate::state::{self, objects};
 use crate::sys::files::{self as sys, Dentry, Inode, Pinned};
-use crate::sys::sync::ptrmap::{self, Held};
-use crate::sys::task::{Replacement, TaskRef};
+use crate::sys::sync::ptrmap;
+use crate::sys::task::Replacement;
 use crate::sys::{bindings, errors, system};
 use kernel::ffi::{c_char, c_int, c_void};
 use kernel::prelude::*;
@@ -87,21 +86,6 @@ fn of_obstacle(obstacle: Obstacle) -> Error {
 }
 
 entries! {
-    fn dsm_zone_for_files(task: *const bindings::task_struct) -> u32 {
-        // SAFETY: the running task, under rcu_read_lock_sched.
-        let zone = unsafe { tasks::scid(TaskRef::from_raw(task), &Held::assume()) };
-        if zone.0 > ScId::DEFAULT.0 { zone.0 } else { 0 }
-    }
-
-    fn dsm_known_open(zone: u32, at: *mut bindings::dsm_position, writes: bool, file: *const bindings::dentry) -> bool {
-        // SAFETY: the shim has traced the position, and holds rcu_read_lock_sched. The file is being opened.
-        let ((device, words), file, held) = unsafe { (sys::position(at), Dentry::from_raw(file), Held::assume()) };
-        match writes {
-            true => files::is_known_open(ScId(zone), file, (device, words), Access::Write, &held),
-            false => files::is_known_open(ScId(zone), file, (device, words), Access::Read, &held),
-        }
-    }
-
     fn dsm_hook_inode_create(_directory: *mut bindings::inode, name: *mut bindings::dentry, mode: u16) -> c_int {
         let creation = if InodeMode(mode.into()).is_set_id() { Creation::SetId } else { Creation::Ordinary };
         // SAFETY: the hook's argument.

@@ -7,7 +7,7 @@ use super::net::Sleeper;
 use super::sync::ptrmap::Held;
 use super::system;
 use super::task::CredRef;
-use crate::engine::files::{InodeMode, Memory, NewAttributes, NFS};
+use crate::engine::files::{InodeMode, Memory, NewAttributes, Open, OpenDetails, NFS};
 use core::marker::PhantomData;
 use core::mem::MaybeUninit;
 use kernel::alloc::KVVec;
@@ -284,6 +284,31 @@ impl Inode {
     /// Whether it is a program that runs as its owner or its group.
     pub(crate) fn is_set_id(&self) -> bool {
         InodeMode(self.mode).is_regular() && InodeMode(self.mode).is_set_id()
+    }
+}
+
+/// Decodes the shim's description of a zone's open.
+///
+/// # Safety
+///
+/// The shim has set all its fields, except perhaps the position.
+#[inline(always)]
+pub(crate) unsafe fn open(raw: *const bindings::dsm_open) -> (Open, OpenDetails) {
+    // SAFETY: by the caller's promise. No reference covers the position.
+    unsafe {
+        let open = Open {
+            mode: InodeMode((*raw).mode),
+            writes: (*raw).writes,
+            has_disk: (*raw).has_disk,
+        };
+        let details = OpenDetails {
+            magic: (*raw).magic,
+            has_no_storage: (*raw).has_no_storage,
+            is_swap: (*raw).is_swap,
+            is_by_handle: (*raw).is_by_handle,
+            has_lent_cred: (*raw).has_lent_cred,
+        };
+        (open, details)
     }
 }
 

@@ -130,7 +130,7 @@ static bool is_about_processes(const struct super_block *sb)
 }
 
 /* PID 1 opens a file. An overlay opens its layer's file too, with other credentials. */
-static noinline int init_opens(const struct file *file)
+int dsm_init_opens(const struct file *file)
 {
 	const struct dentry *dentry = file->f_path.dentry;
 	const struct inode *inode = file_inode(file);

@@ -33,8 +33,6 @@
 
 /* No policy has so long a name, so a longer one may be cut to it. */
 #define MAX_NAME 256U
-/* That of ipc/mqueue.c. A queue is in a shared place even if its file system is not mounted. */
-#define MQUEUE_MAGIC 0x19800202
 
 static inline bool is_internal(const struct super_block *sb)
 {
@@ -382,11 +380,6 @@ void dsm_attributes(const struct dentry *dentry, const struct iattr *attr, struc
 	};
 }
 
-static inline bool is_device(umode_t mode)
-{
-	return S_ISCHR(mode) || S_ISBLK(mode);
-}
-
 int dsm_hook_uring_cmd(struct io_uring_cmd *command)
 {
 	return dsm_on_command(command->file);
@@ -412,43 +405,39 @@ ssize_t dsm_read_link(const struct dentry *dentry, u8 *target, size_t size)
 	return len;
 }
 
-/* Whether the position alone shows that a zone may open an ordinary file. Under rcu_read_lock_sched. */
-static noinline bool is_known_open(const struct file *file, u32 zone, bool writes)
+/* Describes a zone's open to the engine, and returns the checks that are left. Under rcu_read_lock_sched. */
+static noinline u32 zone_opens(const struct file *file, u32 zone)
 {
-	const unsigned long magic = file_inode(file)->i_sb->s_magic;
-	struct dsm_position at __uninitialized;
+	const struct inode *inode = file_inode(file);
+	const struct super_block *sb = inode->i_sb;
+	struct dsm_open open __uninitialized;
 
-	return current_cred() == current_real_cred() && !dsm_opens_by_handle() &&
-	       magic != MQUEUE_MAGIC && magic != PROC_SUPER_MAGIC && !IS_SWAPFILE(file_inode(file)) &&
-	       !(writes && file_inode(file)->i_mode & (S_ISUID | S_ISGID)) &&
-	       !trace(file->f_path.dentry, &at, raw_seqcount_begin(&rename_lock.seqcount), false) &&
-	       dsm_known_open(zone, &at, writes, file->f_path.dentry);
+	open.magic = sb->s_magic;
+	open.mode = inode->i_mode;
+	open.writes = file->f_mode & FMODE_WRITE;
+	open.has_disk = sb->s_bdev;
+	open.has_no_storage = sb->s_bdi == &noop_backing_dev_info;
+	open.is_swap = IS_SWAPFILE(inode);
+	open.is_by_handle = dsm_opens_by_handle();
+	open.has_lent_cred = current_cred() != current_real_cred();
+	/* An overlay opens each file again with lent credentials. The engine would not use that position. */
+	if (open.has_lent_cred || trace(file->f_path.dentry, &open.at, raw_seqcount_begin(&rename_lock.seqcount), false))
+		return dsm_zone_open_checks(zone, &open, NULL);
+	return dsm_zone_open_checks(zone, &open, file->f_path.dentry);
 }
 
-/* Whether it may be one of the kernel's file systems, which a rule for a directory above it does not open. */
-static inline bool needs_own_rule(const struct super_block *sb)
-{
-	return sb->s_bdi == &noop_backing_dev_info && sb->s_magic != TMPFS_MAGIC && sb->s_magic != OVERLAYFS_SUPER_MAGIC;
-}
-
+/* Most opens end after the fast path, which runs without preemption. The remaining checks may sleep. */
 int dsm_hook_file_open(struct file *file)
 {
-	const bool writes = file->f_mode & FMODE_WRITE;
-	bool known = true;
-	u32 zone;
+	u32 zone, checks;
 
 	rcu_read_lock_sched();
-	/* The kernel's threads are in no zone. */
 	zone = dsm_zone_for_files(current);
-	if (zone)
-		known = is_known_open(file, zone, writes);
+	checks = zone ? zone_opens(file, zone) :
+			dsm_open_checks(file_inode(file)->i_mode, file->f_mode & FMODE_WRITE, file_inode(file)->i_sb->s_bdev,
+					is_global_init(current));
 	rcu_read_unlock_sched();
-	if (unlikely(!zone && is_global_init(current)) && init_opens(file))
-		return -EACCES;
-	/* System permissions apply to devices, and to the kernel's file systems, which have no disk. */
-	if (likely(known) && !is_device(file_inode(file)->i_mode) && (!writes || file_inode(file)->i_sb->s_bdev))
-		return 0;
-	return dsm_on_open(file, known && !(zone && writes && needs_own_rule(file_inode(file)->i_sb)));
+	return likely(!checks) ? 0 : dsm_on_open(file, checks);
 }
 
 /* A FUSE server chooses its inodes' numbers, and so could pass one off as any other file. */

@@ -64,6 +64,14 @@ struct dsm_attributes {
 	bool sets_mode, sets_user, sets_group, sets_size, is_forced, is_by_writer;
 };
 
+/* A zone's open. See Open and OpenDetails in engine/files/open.rs. */
+struct dsm_open {
+	u64 magic;
+	u32 mode;
+	bool writes, has_disk, has_no_storage, is_swap, is_by_handle, has_lent_cred;
+	struct dsm_position at;
+};
+
 /* files.c. Those that take a dentry need the RCU read lock, and accept one that RCU alone keeps. */
 bool dsm_is_internal(const struct dentry *dentry);
 bool dsm_position(const struct dentry *dentry, struct dsm_position *at);
@@ -98,6 +106,7 @@ bool dsm_is_read_only(const struct dentry *dentry);
 
 /* deputies.c */
 bool dsm_opens_handle(void);
+int dsm_init_opens(const struct file *file);
 
 /* system.c */
 bool dsm_is_process_entry(const struct dentry *dentry, const char *entry);
@@ -121,10 +130,12 @@ void dsm_path_put(const struct dsm_path *path);
 bool dsm_has_other_root(const struct task_struct *task);
 bool dsm_has_other_mounts(const struct task_struct *task, const struct task_struct *other);
 
-/* In dsm/entry/. The first two are called under rcu_read_lock_sched; the zone is 0 where no file rule applies. */
+/* In dsm/entry/. The first three run under rcu_read_lock_sched. The zone is 0 where no file rule applies. */
 u32 dsm_zone_for_files(const struct task_struct *task);
-bool dsm_known_open(u32 zone, struct dsm_position *at, bool writes, const struct dentry *file);
-int dsm_on_open(const struct file *file, bool is_known);
+/* These two return the checks that are left for dsm_on_open(), or 0. If `traced` is NULL, the position is not set. */
+u32 dsm_open_checks(u32 mode, bool writes, bool has_disk, bool is_init);
+u32 dsm_zone_open_checks(u32 zone, struct dsm_open *open, const struct dentry *traced);
+int dsm_on_open(const struct file *file, u32 checks);
 int dsm_on_command(const struct file *file);
 int dsm_on_pid_file(const struct dentry *file);
 int dsm_on_file_setattr(const struct dentry *dentry);

@@ -125,6 +125,8 @@ pub const MQUEUE: u64 = 0x1980_0202;
 pub const SYSFS: u64 = 0x6265_6572;
 /// The magic number of NFS.
 pub const NFS: u64 = 0x6969;
+/// The magic number of tmpfs.
+pub const TMPFS: u64 = 0x0102_1994;
 /// The magic number of overlayfs.
 pub const OVERLAY: u64 = 0x794C_7630;
 /// The magic number of FUSE.
@@ -243,7 +245,6 @@ pub fn is_terminal(major: u32, minor: u32) -> bool {
 /// Whether a file system has no storage of its own that outlives its mount.
 #[inline]
 pub fn is_scratch(magic: u64) -> bool {
-    const TMPFS: u64 = 0x0102_1994;
     const RAMFS: u64 = 0x8584_58F6;
     const HUGETLBFS: u64 = 0x9584_58F6;
     matches!(magic, TMPFS | RAMFS | HUGETLBFS | OVERLAY)

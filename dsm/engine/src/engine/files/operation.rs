@@ -32,6 +32,12 @@ impl InodeMode {
         matches!(self.0 & Self::TYPE, 0o02_0000 | 0o06_0000)
     }
 
+    /// Whether either set-id bit is set, with or without an effect.
+    #[inline(always)]
+    pub fn has_set_id_bit(self) -> bool {
+        self.0 & (Self::SET_UID | Self::SET_GID) != 0
+    }
+
     /// Whether a regular file with these permission bits runs as its owner or its group.
     #[inline(always)]
     pub fn is_set_id(self) -> bool {

@@ -10,6 +10,7 @@ mod links;
 mod machine;
 mod model;
 mod mounts;
+mod open;
 mod operations;
 mod paths;
 mod strict;
