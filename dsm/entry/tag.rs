@@ -5,36 +5,56 @@
 use super::define::entries;
 use super::packet::of_packet;
 use crate::engine::packet::TCP;
-use crate::engine::tag::Tag;
+use crate::engine::tag::{Tag, Traits};
 use crate::engine::ScId;
 use crate::hooks::packets::{admit, labels, tag};
 use crate::sys::bindings;
 use crate::sys::packet::Route;
 use core::slice;
 
+const _: () = {
+    assert!(Traits::USER_NAMESPACE == bindings::DSM_LOCAL_USER_NAMESPACE);
+    assert!(Traits::TUNNEL == bindings::DSM_LOCAL_TUNNEL);
+    assert!(Traits::IPSEC == bindings::DSM_LOCAL_IPSEC);
+    assert!(Traits::OVERSIZED == bindings::DSM_LOCAL_OVERSIZED);
+    assert!(Traits::ROUTE_MTU == bindings::DSM_LOCAL_ROUTE_MTU);
+    assert!(Traits::NAT == bindings::DSM_LOCAL_NAT);
+    assert!(Traits::IPVS == bindings::DSM_LOCAL_IPVS);
+};
+
+/// The word of the tag that `make` returns, if the packet may have one. Otherwise 0.
+#[inline(always)]
+fn word_of(traits: u32, make: impl FnOnce() -> Option<Tag>) -> u64 {
+    Traits(traits)
+        .may_tag()
+        .then(make)
+        .flatten()
+        .map_or(0, Tag::word)
+}
+
 entries! {
-    fn dsm_tag_datagram4(sk: *const bindings::sock, headers: *const u8) -> u64 {
+    fn dsm_tag_datagram4(sk: *const bindings::sock, headers: *const u8, traits: u32) -> u64 {
         // SAFETY: called in LOCAL_OUT.
         let ((sock, held), headers) = unsafe { (of_packet(sk), &*headers.cast()) };
-        tag::of_datagram::<true, 28>(sock, headers, &held).map_or(0, Tag::word)
+        word_of(traits, || tag::of_datagram::<true, 28>(sock, headers, &held))
     }
 
-    fn dsm_tag_datagram6(sk: *const bindings::sock, headers: *const u8) -> u64 {
+    fn dsm_tag_datagram6(sk: *const bindings::sock, headers: *const u8, traits: u32) -> u64 {
         // SAFETY: as above.
         let ((sock, held), headers) = unsafe { (of_packet(sk), &*headers.cast()) };
-        tag::of_datagram::<false, 48>(sock, headers, &held).map_or(0, Tag::word)
+        word_of(traits, || tag::of_datagram::<false, 48>(sock, headers, &held))
     }
 
-    fn dsm_tag_segment4(sk: *const bindings::sock, headers: *const u8, listeners: bool, peer_start: u32) -> u64 {
+    fn dsm_tag_segment4(sk: *const bindings::sock, headers: *const u8, traits: u32, listeners: bool, peer_start: u32) -> u64 {
         // SAFETY: as above.
         let ((sock, held), headers) = unsafe { (of_packet(sk), slice::from_raw_parts(headers, 20 + 20)) };
-        labels::tag::<true>(sock, headers, (listeners, peer_start), &held).map_or(0, Tag::word)
+        word_of(traits, || labels::tag::<true>(sock, headers, (listeners, peer_start), &held))
     }
 
-    fn dsm_tag_segment6(sk: *const bindings::sock, headers: *const u8, listeners: bool, peer_start: u32) -> u64 {
+    fn dsm_tag_segment6(sk: *const bindings::sock, headers: *const u8, traits: u32, listeners: bool, peer_start: u32) -> u64 {
         // SAFETY: as above.
         let ((sock, held), headers) = unsafe { (of_packet(sk), slice::from_raw_parts(headers, 40 + 20)) };
-        labels::tag::<false>(sock, headers, (listeners, peer_start), &held).map_or(0, Tag::word)
+        word_of(traits, || labels::tag::<false>(sock, headers, (listeners, peer_start), &held))
     }
 
     fn dsm_tagged_datagram4(sk: *const bindings::sock, headers: *const u8, scid: u32, skb: *const bindings::sk_buff) -> bool {

@@ -157,8 +157,8 @@ static noinline unsigned int datagram_departs4(struct sk_buff *skb, const struct
 static __always_inline bool tags_datagram(struct sk_buff *skb, const struct nf_hook_state *state, bool ipv4)
 {
 	return skb_headlen(skb) >= (ipv4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr)) + sizeof(struct udphdr) &&
-	       !is_encrypted(skb, ipv4) && dsm_may_tag(skb, state->net, ipv4) &&
-	       dsm_tag(skb, (ipv4 ? dsm_tag_datagram4 : dsm_tag_datagram6)(state->sk, skb->data));
+	       !is_encrypted(skb, ipv4) &&
+	       dsm_tag(skb, (ipv4 ? dsm_tag_datagram4 : dsm_tag_datagram6)(state->sk, skb->data, dsm_local_traits(skb, state->net, ipv4)));
 }
 
 static noinline unsigned int local_datagram_departs4(struct sk_buff *skb, const struct nf_hook_state *state)
@@ -195,8 +195,8 @@ static __always_inline unsigned int opening_departs(struct sk_buff *skb, const s
 
 	if (!sk)
 		return departs(skb, state);
-	if (dsm_goes_to_loopback(skb) && dsm_may_tag(skb, state->net, ipv4) &&
-	    dsm_tag(skb, (ipv4 ? dsm_tag_segment4 : dsm_tag_segment6)(sk, skb->data, listeners, peer_start)))
+	if (dsm_goes_to_loopback(skb) &&
+	    dsm_tag(skb, (ipv4 ? dsm_tag_segment4 : dsm_tag_segment6)(sk, skb->data, dsm_local_traits(skb, state->net, ipv4), listeners, peer_start)))
 		return NF_ACCEPT;
 	if (skb->len > U16_MAX - by || skb_header_cloned(skb) || skb_headroom(skb) < by + LL_RESERVED_SPACE(skb_dst_dev(skb)) ||
 	    !(ipv4 ? dsm_label_segment4 : dsm_label_segment6)(sk, skb->data - by, skb->len + by, listeners, peer_start))

@@ -128,12 +128,23 @@ bool dsm_known_bare(const struct sock *sk);
 u32 dsm_insert_known4(const struct sock *sk, u8 *buffer, u32 len);
 u32 dsm_insert_known6(const struct sock *sk, u8 *buffer, u32 len);
 
+/* Properties of a packet to loopback. See Traits in engine/tag.rs. */
+enum dsm_local_trait {
+	DSM_LOCAL_USER_NAMESPACE = 1 << 0,
+	DSM_LOCAL_TUNNEL = 1 << 1,
+	DSM_LOCAL_IPSEC = 1 << 2,
+	DSM_LOCAL_OVERSIZED = 1 << 3,
+	DSM_LOCAL_ROUTE_MTU = 1 << 4,
+	DSM_LOCAL_NAT = 1 << 5,
+	DSM_LOCAL_IPVS = 1 << 6,
+};
+
 /* In dsm/entry/, under rcu_read_lock. `headers` are an IP header without options and the transport header. */
-/* The tag for a packet that may get one; 0 if it needs the full check. */
-u64 dsm_tag_datagram4(const struct sock *sk, const u8 *headers);
-u64 dsm_tag_datagram6(const struct sock *sk, const u8 *headers);
-u64 dsm_tag_segment4(const struct sock *sk, const u8 *headers, bool listeners, u32 peer_start);
-u64 dsm_tag_segment6(const struct sock *sk, const u8 *headers, bool listeners, u32 peer_start);
+/* The tag for a packet to loopback, or 0 if it needs a label or the full check. */
+u64 dsm_tag_datagram4(const struct sock *sk, const u8 *headers, u32 traits);
+u64 dsm_tag_datagram6(const struct sock *sk, const u8 *headers, u32 traits);
+u64 dsm_tag_segment4(const struct sock *sk, const u8 *headers, u32 traits, bool listeners, u32 peer_start);
+u64 dsm_tag_segment6(const struct sock *sk, const u8 *headers, u32 traits, bool listeners, u32 peer_start);
 /* As dsm_known_arrival() and dsm_admit_segment4(), for a packet with a tag. */
 bool dsm_tagged_datagram4(const struct sock *sk, const u8 *headers, u32 scid, const struct sk_buff *skb);
 bool dsm_tagged_datagram6(const struct sock *sk, const u8 *headers, u32 scid, const struct sk_buff *skb);

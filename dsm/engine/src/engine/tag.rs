@@ -22,6 +22,37 @@ pub struct Tag {
 #[derive(Clone, Copy)]
 pub struct Secret(u64);
 
+/// A set of properties of a packet that is routed to the loopback device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Traits(pub u32);
+
+impl Traits {
+    /// Its network namespace belongs to a user, who could redirect and rewrite it.
+    pub const USER_NAMESPACE: u32 = 1 << 0;
+    /// It is a tunnel's packet, which uses the fields that would hold the tag.
+    pub const TUNNEL: u32 = 1 << 1;
+    /// IPsec transforms it.
+    pub const IPSEC: u32 = 1 << 2;
+    /// It exceeds the device's MTU. Fragments lose the tag.
+    pub const OVERSIZED: u32 = 1 << 3;
+    /// Its route has an MTU of its own, so it may be fragmented.
+    pub const ROUTE_MTU: u32 = 1 << 4;
+    /// NAT has translated its flow, whose replies need the label's port.
+    pub const NAT: u32 = 1 << 5;
+    /// Its namespace has IPVS, which can forward it to another node.
+    pub const IPVS: u32 = 1 << 6;
+
+    /// Whether the packet may have a tag, which has no MAC, instead of a label. It must stay in its namespace, keep the tag,
+    /// and need nothing that only a label has.
+    #[inline(always)]
+    pub const fn may_tag(self) -> bool {
+        const MAY_LEAVE: u32 = Traits::USER_NAMESPACE | Traits::IPVS;
+        const MAY_LOSE_TAG: u32 =
+            Traits::TUNNEL | Traits::IPSEC | Traits::OVERSIZED | Traits::ROUTE_MTU;
+        self.0 & (MAY_LEAVE | MAY_LOSE_TAG | Self::NAT) == 0
+    }
+}
+
 impl Tag {
     /// `start` is what a label would cover.
     #[inline(always)]

@@ -3,7 +3,7 @@
 
 use dsi_engine::packet::TCP;
 use dsi_engine::seal::Seal;
-use dsi_engine::tag::{show, Secret, Tag};
+use dsi_engine::tag::{show, Secret, Tag, Traits};
 use dsi_engine::{ScId, SnId, Start};
 
 const SECRET: Secret = Secret::new(0x1234_5678_9ABC_DEF0);
@@ -45,4 +45,20 @@ fn a_header_with_options_gets_none() {
     let tag = Tag::new(ScId(10), None);
     assert_eq!(shown::<true>(tag, 0x46, 0), None);
     assert_eq!(shown::<false>(tag, 0x60, 60), None);
+}
+
+#[test]
+fn only_a_packet_that_stays_whole_and_in_its_namespace_may_do_without_a_mac() {
+    assert!(Traits(0).may_tag());
+    for bit in [
+        Traits::USER_NAMESPACE,
+        Traits::TUNNEL,
+        Traits::IPSEC,
+        Traits::OVERSIZED,
+        Traits::ROUTE_MTU,
+        Traits::NAT,
+        Traits::IPVS,
+    ] {
+        assert!(!Traits(bit).may_tag(), "{bit:#x}");
+    }
 }
