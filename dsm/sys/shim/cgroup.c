@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * Whose the running process is, beside its zone: its cgroup, from which its unit follows, and its user. Reads only;
- * never sleeps.
+ * Reads the cgroup and the uids of a process. Workloads select processes by these, and the cgroup's path names the systemd
+ * unit. Nothing here changes state or sleeps.
  */
 #include <linux/cgroup.h>
 #include <linux/cred.h>
@@ -14,9 +14,9 @@
 #include "shim.h"
 
 /*
- * The path of a cgroup in the unified hierarchy, from the root of all, whatever the name space that it sees; its
- * length. Who was given a cgroup may nest others in it without end: what lies deeper than `levels` is left out, and so
- * is a name that does not fit, which would be another one if it were cut. There nothing is ever renamed.
+ * Copies a cgroup's path in the unified hierarchy, ignoring cgroup namespaces, and returns its length. The owner of a
+ * delegated cgroup can nest others without limit, so levels below `levels` are left out. A name that does not fit is left out
+ * too, because its beginning could match another cgroup. Cgroups in this hierarchy cannot be renamed.
  */
 static size_t path_of(struct cgroup *cgroup, u8 *path, size_t size, u32 levels)
 {
@@ -33,14 +33,14 @@ static size_t path_of(struct cgroup *cgroup, u8 *path, size_t size, u32 levels)
 	return len;
 }
 
-/* That of a task. */
+/* Copies the path of a task's cgroup. */
 size_t dsm_cgroup_path(const struct task_struct *task, u8 *path, size_t size, u32 levels)
 {
 	guard(rcu)();
 	return path_of(task_dfl_cgroup((struct task_struct *)task), path, size, levels);
 }
 
-/* That of the process that created a socket; the socket holds a reference on the cgroup. */
+/* Copies the path of the cgroup in which a socket was created. The socket holds a reference on it. */
 size_t dsm_sock_cgroup(const struct sock *sk, u8 *path, size_t size, u32 levels)
 {
 #ifdef CONFIG_SOCK_CGROUP_DATA
@@ -51,7 +51,7 @@ size_t dsm_sock_cgroup(const struct sock *sk, u8 *path, size_t size, u32 levels)
 #endif
 }
 
-/* Its real uid: who started it, whatever a program's file makes of it. As the first user name space numbers it. */
+/* The running process's real uid, in the initial user namespace. A set-user-ID program does not change it. */
 u32 dsm_real_user(void)
 {
 	return __kuid_val(current_uid());

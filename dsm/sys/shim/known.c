@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * The hooks that each packet and each call to send or receive passes. Most of these were let go ahead
- * before, in all that the verdict depends on: then one question to Rust is enough, whose arguments are
- * read here and fit into registers. Any other is asked in full.
+ * The hooks that run for every arriving packet, and for every call that connects, accepts, sends or receives. Each first
+ * tries a fast path: it reads a few values that fit into registers, and a dsm_known_*() function in Rust looks for a cached
+ * verdict that allows them. On a miss, the hook calls a dsm_on_*() function for the full check.
  */
 #include <linux/compat.h>
 #include <linux/in.h>
