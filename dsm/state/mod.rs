@@ -6,6 +6,7 @@
 
 pub(crate) mod associations;
 pub(crate) mod clock;
+pub(crate) mod features;
 pub(crate) mod fetching;
 pub(crate) mod files;
 pub(crate) mod followed;

@@ -7,8 +7,9 @@ pub(crate) mod arrival;
 pub(crate) mod association;
 pub(super) mod departure;
 
-use crate::engine::{Policy, ScId};
-use crate::state::sockets;
+use crate::engine::{Policy, Reason, ScId};
+use crate::hooks::refuse;
+use crate::state::{features, policy, sockets};
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::Held;
 
@@ -25,4 +26,11 @@ pub(in crate::hooks) fn owner(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId
 /// a policy that has only `protocols`.
 pub(super) fn rejects(policy: &Policy<'_>) -> bool {
     policy.meta().has_sctp()
+}
+
+/// Whether handshakes are denied, because the module could not label or abort an association on
+/// this kernel. As with any built-in check, permissive mode lets them pass.
+#[inline(always)]
+fn refuses_handshakes(held: &Held<'_>) -> bool {
+    features::SCTP.is_refused() && !refuse(policy::get(held).as_ref(), Reason::NoLabel).permit
 }

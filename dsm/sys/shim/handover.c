@@ -150,6 +150,12 @@ unsigned int dsm_nf_detour(enum dsm_nf hook, struct sk_buff *skb, const struct n
 	return verdict;
 }
 
+/* Whether another module enforces after this one is gone: its successor, or the predecessor that it has failed to replace. */
+bool dsm_has_other_enforcer(void)
+{
+	return READ_ONCE(dsm_param_retired) || predecessor;
+}
+
 /* The paths are only shown, and tested for presence. The certificates come with the state. */
 static void inherit(const struct dsm_inherited *parameters)
 {

@@ -27,6 +27,7 @@ bool dsm_command_enter(void);
 void dsm_command_leave(void);
 
 extern bool dsm_param_retired;
+bool dsm_has_other_enforcer(void);
 
 /* In entry/handover.rs. With `live`, interrupts are off, except during the census. */
 int dsm_on_export(bool live, dsm_put_t put);

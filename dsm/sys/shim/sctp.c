@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * What labels need from the kernel's SCTP (docs/internals/sctp.md). Nothing here uses a symbol of that module, so it is
- * loaded only if a program asks for it.
+ * Reads SCTP's packets and associations, makes room for labels, and aborts associations (docs/internals/sctp.md). The last
+ * two change SCTP's own state, so engine/assumptions.rs first checks what they find. Nothing here links against SCTP's
+ * module, which is therefore loaded only if a program needs it.
  */
 #include <linux/delay.h>
-#include <linux/module.h>
 #include <linux/timer.h>
 #include <net/sctp/sctp.h>
 
+#include "gate.h"
 #include "inet.h"
 #include "shim.h"
 
@@ -36,10 +37,28 @@ u32 dsm_sctp_chunk(const struct sk_buff *skb, u8 *header)
 	return skb_copy_bits(skb, at, header, sizeof(struct sctp_chunkhdr)) ? 0 : skb->len - at;
 }
 
+/* Whether the timer that abort_association() starts has the expected handler. Its name is looked up only once. */
+static bool has_known_timer(const struct sctp_association *association)
+{
+	static const void *known;
+	const void *handler = association->timers[SCTP_EVENT_TIMEOUT_T5_SHUTDOWN_GUARD].function;
+	struct dsm_symbol symbol = {};
+
+	if (handler && handler == READ_ONCE(known))
+		return true;
+	snprintf((char *)symbol.text, sizeof(symbol.text), "%pS", handler);
+	if (!dsm_on_sctp_timer(&symbol))
+		return false;
+	WRITE_ONCE(known, handler);
+	return true;
+}
+
 static int completes_handshake(const struct sctp_association *association, struct sk_buff *skb, bool is_server)
 {
 	struct dsm_incoming in;
 
+	/* Rust remembers a failure, and then denies the association. */
+	has_known_timer(association);
 	dsm_sctp_incoming(skb, &in);
 	/* It may come from the socket's backlog. */
 	guard(rcu)();
@@ -57,46 +76,64 @@ int dsm_hook_sctp_assoc_established(struct sctp_association *association, struct
 	return completes_handshake(association, skb, false);
 }
 
-/* The address families whose header length includes a label, each with a reference on SCTP's module. */
-static struct widened {
-	struct sctp_af *family;
-	struct module *owner;
-} widened[2];
+/* Sets an address family's header length, with or without a label. Returns it, or 0 if the engine does not know the structure. */
+static noinline u16 set_header_len(const struct sctp_af *family, bool ipv6, bool with_label)
+{
+	struct dsm_sctp_family found = {
+		.family = family->sa_family,
+		.address_len = family->sockaddr_len,
+		.header_len = READ_ONCE(family->net_header_len),
+		.is_constant = !__same_type(((struct sctp_pf *)NULL)->af, struct sctp_af *),
+	};
+	u16 len;
 
-static const u16 plain_header_len[2] = { sizeof(struct iphdr), sizeof(struct ipv6hdr) };
+	snprintf((char *)found.symbol.text, sizeof(found.symbol.text), "%pS", family);
+	len = dsm_on_sctp_family(&found, ipv6, with_label);
+	if (len)
+		WRITE_ONCE(((struct sctp_af *)family)->net_header_len, len);
+	return len;
+}
 
 /*
- * SCTP sizes its packets by a fixed length of the IP header, whatever options a socket has. From the first handshake or
- * label on, that length includes a label. Any context.
+ * SCTP sizes its packets by one global header length for each address family, and ignores a socket's IP options. This adds a
+ * label to that length, unless it already has. Any context.
  */
 void dsm_sctp_make_room(const struct sock *sk)
 {
+	static u16 raised[2];
 	const bool ipv6 = sk->sk_family == AF_INET6;
-	struct sctp_af *family = sctp_sk(sk)->pf->af;
-	struct module *owner = sk->sk_prot_creator->owner;
+	const struct sctp_af *family = sctp_sk(sk)->pf->af;
+	u16 len = READ_ONCE(raised[ipv6]);
 
-	if (READ_ONCE(widened[ipv6].family) || !try_module_get(owner))
+	if (len && len == READ_ONCE(family->net_header_len))
 		return;
-	if (cmpxchg(&widened[ipv6].family, NULL, family)) {
-		module_put(owner);
-		return;
-	}
-	widened[ipv6].owner = owner;
-	WRITE_ONCE(family->net_header_len, plain_header_len[ipv6] + (ipv6 ? DSM_HEADER_LEN : DSM_LABEL_LEN));
+	len = set_header_len(family, ipv6, true);
+	WRITE_ONCE(raised[ipv6], len);
+	/* Without an MTU, sctp_mtu_payload() returns the size of the headers. */
+	if (len)
+		dsm_on_sctp_overhead(sctp_mtu_payload(sctp_sk(sk), 0, 0), len);
 }
 
-/* After the last label. A successor still needs the room. */
+static bool restore4(unsigned long family)
+{
+	return set_header_len((const void *)family, false, false);
+}
+
+static bool restore6(unsigned long family)
+{
+	return set_header_len((const void *)family, true, false);
+}
+
+/*
+ * Restores the header lengths after the last label, unless another DSI module goes on labelling. A predecessor may have raised
+ * them, so the structures are found by name. SCTP's module is not freed during the callbacks. Sleeps.
+ */
 void dsm_sctp_release_room(void)
 {
-	unsigned int i;
-
-	for (i = 0; i < ARRAY_SIZE(widened); i++) {
-		if (!widened[i].family)
-			continue;
-		if (!READ_ONCE(dsm_param_retired))
-			WRITE_ONCE(widened[i].family->net_header_len, plain_header_len[i]);
-		module_put(widened[i].owner);
-	}
+	if (dsm_has_other_enforcer())
+		return;
+	dsm_find_symbol("sctp_af_inet", restore4);
+	dsm_find_symbol("sctp_af_inet6", restore6);
 }
 
 /* Whether the policy allows an association on any of its paths. A peer can list any address, so it must have answered there. */
@@ -122,8 +159,8 @@ static bool has_allowed_path(const struct sctp_association *association)
 }
 
 /*
- * SCTP exports no function that aborts. It does so itself when the timer that guards a shutdown expires: it tells the peer
- * and the program, and frees the association. A pending timer holds a reference.
+ * SCTP exports no function that aborts an association. It aborts one when the shutdown guard timer expires during a shutdown:
+ * it notifies the peer and the program, and frees the association. A pending timer holds a reference.
  */
 static void abort_association(struct sctp_association *association)
 {
@@ -133,7 +170,7 @@ static void abort_association(struct sctp_association *association)
 		refcount_dec(&association->base.refcnt);
 }
 
-/* An association that is older than the room for labels still cuts its messages into chunks that leave none. */
+/* Reduces the chunk size of an association that chose it before the header length included a label. */
 static void shorten_chunks(struct sctp_association *association)
 {
 	const u32 room = sctp_mtu_payload(sctp_sk(association->base.sk), association->pathmtu, sctp_datachk_len(&association->stream));
@@ -170,7 +207,7 @@ u32 dsm_sctp_revoke(struct sock *sk)
 			if (association->state < SCTP_STATE_ESTABLISHED)
 				continue;
 			shorten_chunks(association);
-			if (!has_allowed_path(association)) {
+			if (!has_allowed_path(association) && has_known_timer(association)) {
 				abort_association(association);
 				dsm_count(DSM_COUNT_FLOWS_ABORTED);
 				aborted++;

@@ -12,6 +12,7 @@
 )]
 
 pub mod accounts;
+pub mod assumptions;
 mod bytes;
 pub mod condition;
 pub mod counting;

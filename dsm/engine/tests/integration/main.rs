@@ -1,5 +1,6 @@
 //! Tests of the engine through its public interface.
 
+mod assumptions;
 mod counting;
 mod files;
 mod flow;

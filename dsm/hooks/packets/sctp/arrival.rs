@@ -11,7 +11,7 @@ use crate::engine::{Decision, Peer, Reason, ScId};
 use crate::hooks::packets::flows::{self, Packets};
 use crate::hooks::packets::sender::Sender;
 use crate::hooks::packets::{blocked, incoming, plaintext, unanswered, unmapped};
-use crate::hooks::{allows_all, refuse, Verdict};
+use crate::hooks::{allows_all, refuse, Refused, Verdict};
 use crate::state::associations::{self, Association, Key};
 use crate::state::paths::{Path, Way};
 use crate::state::{self, nodes, policy, sockets};
@@ -107,6 +107,9 @@ pub(crate) fn establish(
     let Some(arrival) = arrival.filter(|_| !allows_all(state::generation())) else {
         return Ok(());
     };
+    if super::refuses_handshakes(held) {
+        return Err(Refused);
+    }
     let decision = match arrival.evaluate(role) {
         denied if !denied.permit => denied,
         _ => match arrival.record(role) {

@@ -13,11 +13,11 @@ use crate::hooks::packets::departure::{self, Departure, Leaving, HOOK};
 use crate::hooks::packets::egress::{self, FlowKind};
 use crate::hooks::packets::flows::{self, Packets};
 use crate::hooks::packets::{labels, seal};
-use crate::hooks::{allows_all, decide, enforce, AuditContext, Verdict};
+use crate::hooks::{allows_all, decide, enforce, AuditContext, Refused, Verdict};
 use crate::state::nodes::{self, Node};
 use crate::state::paths::{Path, Way};
 use crate::state::sockets::NO_LABEL;
-use crate::state::{self, policy};
+use crate::state::{self, features, policy};
 use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
@@ -63,7 +63,8 @@ fn check_in_full(
         .and_then(|node| labels::make(node, packet, sender, Some(seal::start(packet)), held))
         .map(|made| seal::words(&made, packet));
     // SCTP chooses the chunk size during the handshake, so reserve the space for outside peers too.
-    if label.is_some() || chunk.receiver() != Role::Unknown {
+    let is_handshake = chunk.receiver() != Role::Unknown;
+    if (label.is_some() || is_handshake) && !features::SCTP.is_refused() {
         leaving.out.make_room_in_sctp();
     }
     // An empty ABORT tells the peer of a revocation.
@@ -72,6 +73,7 @@ fn check_in_full(
     }
     let verdict = match node {
         _ if allows_all(generation) => Ok(()),
+        _ if is_handshake && super::refuses_handshakes(held) => Err(Refused),
         Some(node) => check_to_node(owner, node, (packet, chunk), label.is_some(), held),
         None => check_to_outside(owner, packet, chunk, held),
     };
@@ -83,7 +85,7 @@ fn check_in_full(
         return None;
     }
     let label = label.unwrap_or(NO_LABEL);
-    if chunk.receiver() == Role::Unknown && packet.verification_tag() != 0 {
+    if !is_handshake && packet.verification_tag() != 0 {
         path.allow(label);
     }
     Some(label)
