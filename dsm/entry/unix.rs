@@ -4,9 +4,11 @@
 
 use super::define::entries;
 use super::errno::errno;
+use crate::engine::assumptions::check_unix_credentials;
 use crate::engine::{userdb, ScId};
 use crate::hooks::files::deputies;
 use crate::hooks::sockets::unix;
+use crate::state::features;
 use crate::sys::net::{self, SockRef};
 use crate::sys::task::CredRef;
 use crate::sys::{bindings, errors};
@@ -42,6 +44,10 @@ entries! {
     fn dsm_demotes(server: *const bindings::sock, peer: *const bindings::cred) -> bool {
         // SAFETY: a hook's socket; the shim has a reference on the credentials.
         unsafe { deputies::demotes(SockRef::from_raw(server), (!peer.is_null()).then(|| CredRef::from_raw(peer))) }
+    }
+
+    fn dsm_on_unix_credentials(pid: u64, user: u32, group: u32) -> c_int {
+        features::DEMOTION.require(check_unix_credentials(pid, user, group)).map_or(EACCES.to_errno(), |()| 0)
     }
 
     fn dsm_userdb_client(end: *const bindings::sock) -> u32 {

@@ -15,6 +15,9 @@ pub(crate) struct Feature {
 
 /// Labelling and revoking SCTP associations.
 pub(crate) static SCTP: Feature = Feature::new("new SCTP associations");
+/// Reporting a confined zone's root as `nobody` in a datagram.
+pub(crate) static DEMOTION: Feature =
+    Feature::new("confined root's AF_UNIX datagrams to system services");
 
 impl Feature {
     const fn new(name: &'static str) -> Self {

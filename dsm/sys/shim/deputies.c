@@ -16,7 +16,7 @@
 #include "shim.h"
 #include "syscalls.h"
 
-/* Newer kernels keep this in a private header. These are its first fields, as the suite confinement checks. */
+/* Newer kernels keep this in a private header. These are its first fields, which the engine checks before each change. */
 #ifndef UNIXCB
 #ifdef CONFIG_RANDSTRUCT
 #error "with CONFIG_RANDSTRUCT, the module cannot find the credentials of an AF_UNIX datagram"
@@ -29,17 +29,26 @@ struct unix_skb_parms {
 #define UNIXCB(skb) (*(struct unix_skb_parms *)&(skb)->cb)
 #endif
 
-/* An AF_UNIX datagram is on its way from the running process to a socket. Until it has a pid, it has no credentials. */
-static void demote_datagram(const struct sock *sk, struct sk_buff *skb)
+/*
+ * Replaces root's credentials in an AF_UNIX datagram from the running process. Without a pid, the datagram has no credentials
+ * yet. An error drops it. Root's datagrams are always checked, because an unknown layout could show any uid.
+ */
+static int demote_datagram(const struct sock *sk, struct sk_buff *skb)
 {
 	struct unix_skb_parms *sender = &UNIXCB(skb);
+	const bool claims_root = sender->pid && uid_eq(sender->uid, GLOBAL_ROOT_UID);
+	int error;
 
-	if (!uid_eq(sender->pid ? sender->uid : current_uid(), GLOBAL_ROOT_UID) || !dsm_demotes(sk, NULL))
-		return;
+	if (!(claims_root || uid_eq(current_uid(), GLOBAL_ROOT_UID)) || !dsm_demotes(sk, NULL))
+		return 0;
+	error = dsm_on_unix_credentials((unsigned long)sender->pid, __kuid_val(sender->uid), sender->gid.val);
+	if (error || (sender->pid && !claims_root))
+		return error;
 	if (!sender->pid)
 		sender->pid = get_pid(task_tgid(current));
 	sender->uid = KUIDT_INIT(DEFAULT_OVERFLOWUID);
 	sender->gid = KGIDT_INIT(DEFAULT_OVERFLOWGID);
+	return 0;
 }
 
 /* A server is about to read the credentials of its peer. Root can connect as any user, so each is demoted. Sleeps. */

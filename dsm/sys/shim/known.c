@@ -242,7 +242,7 @@ static noinline int any_arrives(struct sock *sk, struct sk_buff *skb)
 	if (dsm_skb_incoming_other(sk, skb, &in))
 		return dsm_on_other_arrival(sk, skb, &in);
 	if (sk->sk_family == AF_UNIX)
-		demote_datagram(sk, skb);
+		return demote_datagram(sk, skb);
 	/* What the kernel itself sends to a netlink socket has no port. */
 	return sk->sk_family == AF_NETLINK && NETLINK_CB(skb).portid ? dsm_on_message(sk) : 0;
 }

@@ -160,6 +160,8 @@ int dsm_on_message(struct sock *sk);
 int dsm_on_getsockopt(struct socket *sock, int level, int optname);
 /* Whether a server's socket sees its client as nobody: the owner of these credentials, or for NULL the running process. */
 bool dsm_demotes(const struct sock *sk, const struct cred *peer);
+/* Checks that these values are an AF_UNIX datagram's credentials. Returns 0 or an error. */
+int dsm_on_unix_credentials(u64 pid, u32 user, u32 group);
 /* The zone at the other end of a connection for look-ups of users; 0 for other sockets, and for clients in no zone. */
 u32 dsm_userdb_client(const struct sock *sk);
 bool dsm_is_user_lookup(const u8 *bytes, size_t len);

@@ -17,6 +17,8 @@ pub enum Mismatch {
     SctpOverhead,
     /// An association's shutdown guard timer has another handler.
     SctpTimer,
+    /// An AF_UNIX datagram's credentials are not where the module expects them.
+    UnixCredentials,
 }
 
 impl Mismatch {
@@ -28,6 +30,7 @@ impl Mismatch {
             Self::SctpHeaderLen => "SCTP's header length has an unexpected value",
             Self::SctpOverhead => "SCTP does not size its packets by its header length",
             Self::SctpTimer => "SCTP's shutdown guard timer has an unknown handler",
+            Self::UnixCredentials => "AF_UNIX stores credentials in an unknown layout",
         }
     }
 }
@@ -91,5 +94,17 @@ pub fn check_sctp_timer(handler: &[u8]) -> Result<(), Mismatch> {
     match is_symbol(handler, b"sctp_generate_t5_shutdown_guard_event") {
         true => Ok(()),
         false => Err(Mismatch::SctpTimer),
+    }
+}
+
+/// Checks the values where the module expects an AF_UNIX datagram's credentials, in a structure that is private to newer
+/// kernels. A datagram has either a kernel pointer to its sender's pid and two valid IDs, or a null pointer and two invalid IDs.
+pub fn check_unix_credentials(pid: u64, user: u32, group: u32) -> Result<(), Mismatch> {
+    const INVALID: u32 = u32::MAX;
+    let is_pointer = pid >> 63 == 1 && pid % 8 == 0;
+    match (user == INVALID, group == INVALID) {
+        (true, true) if pid == 0 => Ok(()),
+        (false, false) if is_pointer => Ok(()),
+        _ => Err(Mismatch::UnixCredentials),
     }
 }

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The module changes the state of other parts of the kernel only if it is as expected.
 
-use dsi_engine::assumptions::{check_sctp_overhead, check_sctp_timer, Mismatch, SctpFamily};
+use dsi_engine::assumptions::{
+    check_sctp_overhead, check_sctp_timer, check_unix_credentials, Mismatch, SctpFamily,
+};
 
 const INET: SctpFamily<'_> = SctpFamily {
     symbol: b"sctp_af_inet+0x0/0xc0 [sctp]\0\0",
@@ -103,6 +105,27 @@ fn only_the_shutdown_guard_timer_aborts_an_association() {
             check_sctp_timer(other.as_bytes()),
             Err(Mismatch::SctpTimer),
             "{other}"
+        );
+    }
+}
+
+#[test]
+fn credentials_of_a_datagram_are_recognised_only_in_their_known_place() {
+    const PID: u64 = 0xFFFF_8880_03A4_1000;
+    const INVALID: u32 = u32::MAX;
+    assert_eq!(check_unix_credentials(0, INVALID, INVALID), Ok(()));
+    assert_eq!(check_unix_credentials(PID, 0, 0), Ok(()));
+    for (layout, (pid, user, group)) in [
+        ("a new first field, without credentials", (0, 0, 0)),
+        ("the same, with credentials", (0, 0x03A4_1000, 0xFFFF_8880)),
+        ("the IDs first, without credentials", (u64::MAX, 0, 0)),
+        ("a number instead of the pointer", (4711, 0, 0)),
+        ("a field between the IDs", (0, INVALID, 0)),
+    ] {
+        assert_eq!(
+            check_unix_credentials(pid, user, group),
+            Err(Mismatch::UnixCredentials),
+            "{layout}"
         );
     }
 }
