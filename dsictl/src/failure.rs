@@ -291,6 +291,12 @@ pub enum Failure {
         /// The workloads that select a login service.
         workloads: Vec<String>,
     },
+    /// A policy would take from `default` a part of the kernel that the machine needs.
+    #[error("{what}")]
+    ClosesKernel {
+        /// The rule, and what it would break.
+        what: String,
+    },
     /// A policy would confine or strand the process that applies it.
     #[error("{policy} would {what}")]
     LocksOutApplier {

@@ -108,6 +108,7 @@ impl Failure {
             | Self::UncheckedFlows { .. }
             | Self::Kubernetes(_)
             | Self::ConfinesLogin { .. }
+            | Self::ClosesKernel { .. }
             | Self::LocksOutApplier { .. }
             | Self::ReusesScId { .. }
             | Self::NotTried { .. }

@@ -176,6 +176,11 @@ impl Failure {
             }
             Self::NotRestarted { .. } => "see `systemctl status UNIT` on the node, and `dsictl audit tail --replay 20`".to_owned(),
             Self::Kubernetes(_) => "choose the cluster with KUBECONFIG or --kubectl, or give its networks with --pods and --services".to_owned(),
+            Self::ClosesKernel { .. } => {
+                "list only the other zones in `from`; or see who uses it with stage=\"audit\", and then apply the policy with \
+                 --force"
+                    .to_owned()
+            }
             Self::ConfinesLogin { .. } => {
                 "sessions inherit the zone of their login service, so administrators would lose `default`; remove or \
                  narrow the workload, or apply the policy with --force"

@@ -327,21 +327,24 @@ fn learning_adds_both_forms_in_the_encoding_of_the_document_and_warns_of_systemd
         local("process", "unix_connect", 2, "/var/run/a.sock"),
         local("process", "unix_send", 2, "@b"),
         local("process", "unix_connect", 2, "/run/*"),
-        local("system", "net_admin", 0, ""),
+        local("process", "signal", 2, ""),
         local("system", "bpf", 0, ""),
     ]);
-    let (json, rules) = learned(&policy, &events);
-    assert_eq!(
-        rules[0],
-        r#"<allow from="web" to="default" unix="/run/a.sock @b"/>"#
+    let (json, mut rules) = learned(&policy, &events);
+    assert!(
+        rules.remove(1).starts_with("<process_permission>"),
+        "{json}"
     );
-    assert!(rules[1].starts_with("<system_permission>"), "{rules:?}");
     assert_eq!(
-        rules[2],
-        r#"<allow from="web" to="default" unix="/run/systemd/private"/>"#
+        rules,
+        [
+            r#"<allow from="web" to="default" unix="/run/a.sock @b"/>"#,
+            r#"<allow from="web" to="default" unix="/run/systemd/private"/>"#,
+            r#"<allow from="web" kernel="bpf"/>"#,
+        ]
     );
-    assert!(rules[3].contains("bpf") && json["rules"][3]["warning"].is_string());
-    assert!(json["rules"][0]["warning"].is_null() && json["rules"][2]["warning"].is_string());
+    let is_marked = |n: usize| json["rules"][n]["warning"].is_string();
+    assert_eq!([0, 1, 2, 3].map(is_marked), [false, false, true, true]);
     assert_eq!(
         json["left_out"][0]["why"],
         "no rule can match only this socket"
@@ -352,11 +355,11 @@ fn learning_adds_both_forms_in_the_encoding_of_the_document_and_warns_of_systemd
         .unwrap();
     let xml = |n: usize| json["rules"][n]["xml"].as_str().unwrap();
     let added = format!(
-        "  {}\r\n  {}\r\n  <rules>\r\n    {}\r\n    {}\r\n  </rules>\r\n</DSP>",
+        "  {}\r\n  {}\r\n  {}\r\n  <rules>\r\n    {}\r\n  </rules>\r\n</DSP>",
         xml(0),
         xml(2),
-        xml(1),
-        xml(3)
+        xml(3),
+        xml(1)
     );
     assert_eq!(output.stdout, utf16(&text.replace("</DSP>", &added)));
     assert!(String::from_utf8_lossy(&output.stderr).contains("WARNING: "));

@@ -50,8 +50,8 @@ fn changed_objects_are_drift_and_the_operators_own_rules_are_not() {
         <allow from="ops outside" to="shop.db" tcp="22"/><deny from="shop.web" to="default"/></DSP>"#;
     for (old, new) in [
         ("</DSP>", own),
-        ("<!-- <rules>", "<rules>"),
-        ("</rules> -->", "</rules>"),
+        ("<!-- <allow", "<allow"),
+        ("create_unmediated\"/> -->", "create_unmediated\"/>"),
         ("enforcing", "permissive"),
         ("resolvers=\"", "resolvers=\"192.0.2.53 "),
         ("\"app=db\"/>", "\"app=db\"/><files write=\"/srv/db\"/>"),

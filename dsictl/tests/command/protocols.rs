@@ -140,7 +140,7 @@ fn explain_proposes_protocols_and_not_raw_sockets() {
             packet("200", "send", lb, peer),
             r#"<allow from="lb" to="192.0.2.9" protocols="200"/>"#,
         ),
-        (socket(10, ""), "<grant>create_unmediated</grant>"),
+        (socket(10, ""), r#"kernel="create_unmediated""#),
     ] {
         shows(&explain("", &event.to_string()), &[rule]);
     }
@@ -217,6 +217,6 @@ fn learn_proposes_one_rule_for_each_far_end() {
     // Without VRRP, a socket that no protocol names still needs the permission.
     shows(
         &learn("", &[socket(20, "")])["rules"].to_string(),
-        &["<grant>create_unmediated</grant>"],
+        &[r#"kernel=\"create_unmediated\""#],
     );
 }

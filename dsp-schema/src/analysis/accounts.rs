@@ -34,7 +34,7 @@ impl Compiled {
         let image = Image::from_validated(&self.image, self.meta);
         let marks = image
             .entries::<SystemEntry>()
-            .filter(|it| it.allow & BY_USER != 0);
+            .filter(|it| it.marks(BY_USER));
         marks.map(|it| it.subject).collect()
     }
 

@@ -5,14 +5,14 @@
 use super::operation::Operation;
 use super::question::{End, Question};
 use super::set::Set;
-use crate::policy::spell_protocol;
-use dsi_engine::{ProcessPermission, ScId, SnId};
+use crate::policy::{KernelRight, spell_protocol};
+use dsi_engine::{ProcessPermission, ScId, SnId, SocketPermission, SystemPermission};
 use std::collections::BTreeSet;
 
 /// The port of packets that have none, such as pings.
 const NO_PORT: u128 = 0;
 
-/// The ports, protocols or AF_UNIX sockets that an `<allow>` covers.
+/// The ports, protocols, AF_UNIX sockets or items of `kernel` that an `<allow>` covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Traffic {
     unix: BTreeSet<String>,
@@ -22,6 +22,7 @@ pub(super) struct Traffic {
     sctp: Set,
     protocols: BTreeSet<u8>,
     names: BTreeSet<String>,
+    kernel: BTreeSet<KernelRight>,
 }
 
 impl Traffic {
@@ -43,6 +44,10 @@ impl Traffic {
     /// The narrowest `<allow>` traffic that covers a question returned by [`narrowest`].
     pub(super) fn of(question: &Question) -> Self {
         let mut traffic = Self::default();
+        if let Some(right) = kernel_right(question) {
+            traffic.kernel.insert(right);
+            return traffic;
+        }
         traffic.unix.extend(question.path().map(str::to_owned));
         if let Question::Permission { deed, target, .. } = question {
             let (first, last) = target.ports.unwrap_or((0, u16::MAX));
@@ -78,6 +83,7 @@ impl Traffic {
             self.udp = self.udp.union(&other.udp);
             self.sctp = self.sctp.union(&other.sctp);
             self.protocols.extend(&other.protocols);
+            self.kernel.extend(&other.kernel);
         }
         alike
     }
@@ -104,9 +110,27 @@ impl Traffic {
                 self.protocols.iter().copied().map(spell_protocol).collect(),
             ),
             ("unix", self.unix.iter().cloned().collect()),
+            (
+                "kernel",
+                self.kernel.iter().map(|it| it.name().to_owned()).collect(),
+            ),
         ];
         let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
         given.map(|(name, list)| (name, list.join(" ")))
+    }
+}
+
+/// The item of `kernel` that grants what a question asks.
+pub(super) fn kernel_right(question: &Question) -> Option<KernelRight> {
+    let (access, _) = question.scope()?;
+    match access.deed {
+        Operation::System(permission) => Some(KernelRight::System(permission)),
+        Operation::Chroot => Some(KernelRight::System(SystemPermission::SysAdmin)),
+        Operation::Interface(interface) => Some(KernelRight::Interface(interface)),
+        Operation::Socket(SocketPermission::CreateUnmediated) if access.source == access.target => {
+            Some(KernelRight::Unmediated)
+        }
+        _ => None,
     }
 }
 
@@ -140,6 +164,12 @@ pub(super) fn narrowest(question: &Question) -> Option<Question> {
             Operation::Reply => (Operation::Datagram, target, source),
             Operation::Datagram if !question.is_turned() => (deed, source, target),
             Operation::Connection => (deed, source, target),
+            Operation::Chroot => (
+                Operation::System(SystemPermission::SysAdmin),
+                source,
+                target,
+            ),
+            _ if kernel_right(question).is_some() => (deed, source, target),
             Operation::Multicast if target.ports.is_some_and(|(first, _)| first != 0) => {
                 (deed, source, target)
             }

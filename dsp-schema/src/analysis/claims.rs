@@ -25,7 +25,8 @@ use dsi_engine::image::{
 use dsi_engine::outside::Address;
 use dsi_engine::permission::{ASSOCIATE, Tuple};
 use dsi_engine::{
-    Accounts, Condition, NetworkPermission, Phase, ScId, SnId, SocketPermission, protocols,
+    Accounts, Condition, Interface, NetworkPermission, Phase, ScId, SnId, SocketPermission,
+    protocols,
 };
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -354,11 +355,15 @@ impl Reader<'_, '_> {
     }
 
     fn systems(&mut self) {
-        let rows = self.image.entries::<SystemEntry>().map(|e| {
-            let tuple = local(e.subject, e.node, ScId::KERNEL);
-            Row::new(tuple, e.allow, e.deny, e.rule)
-        });
-        self.add(Family::System, self.kept(rows), &[], &[]);
+        let interfaces = (1..=Interface::PAGES).map(|page| (page, Family::Interface(page)));
+        for (page, family) in interfaces.chain([(0, Family::System)]) {
+            let entries = self.image.entries::<SystemEntry>();
+            let rows = entries.filter(|e| e.page == page).map(|e| {
+                let tuple = local(e.subject, e.node, ScId::KERNEL);
+                Row::new(tuple, e.allow, e.deny, e.rule)
+            });
+            self.add(family, self.kept(rows), &[], &[]);
+        }
     }
 
     fn networks(&mut self) {

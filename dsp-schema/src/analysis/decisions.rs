@@ -20,7 +20,7 @@ use crate::policy::ProcessFilter;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{Image, SocketLabelEntry, SystemEntry, port_mask};
 use dsi_engine::permission::{ASSOCIATE, ENCRYPT};
-use dsi_engine::{Decision, Policy, Reason, ScId};
+use dsi_engine::{Decision, Interface, Policy, Reason, ScId, SocketPermission, SystemPermission};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,13 +41,9 @@ pub(crate) fn compare(before: &Compiled, after: &Compiled, found: &mut PolicyDif
     let mut changes = workloads::changes(before, after);
     let of_containers = containers::container_changes(before, after);
     changes.extend(of_containers.into_iter().map(|(change, _)| change));
-    for family in [
-        Family::Socket,
-        Family::Process,
-        Family::System,
-        Family::Network,
-        Family::Transition,
-    ] {
+    let families = [Family::Socket, Family::Process, Family::System].into_iter();
+    let families = families.chain((1..=Interface::PAGES).map(Family::Interface));
+    for family in families.chain([Family::Network, Family::Transition]) {
         changes.extend(comparison.family(family));
     }
     changes.extend(labels(before, after));
@@ -220,7 +216,14 @@ impl<'p> Comparison<'p> {
             .chain(new_zones.collect::<BTreeSet<_>>())
             .map(|scid| Set::one(scid.0.into()))
             .collect();
-        let apart = [&self.permissive[..], &apart].concat();
+        let mut apart = [&self.permissive[..], &apart].concat();
+        if matches!(family, Family::Interface(_)) && !claims.is_empty() {
+            apart.extend(
+                [self.before, self.after]
+                    .into_iter()
+                    .flat_map(Compiled::interface_classes),
+            );
+        }
         let mut found: BTreeMap<Change, Vec<Pairs>> = BTreeMap::new();
         for (sources, claims) in classes(&claims, |claim| &claim.sources, &apart) {
             if !self.visit(&claims) {
@@ -633,15 +636,47 @@ fn encryption(before: &Compiled, after: &Compiled) -> Vec<Change> {
 }
 
 impl Compiled {
+    /// The sets of zones that have the same interfaces without a rule: by their value of `files`, and by their permissions.
+    fn interface_classes(&self) -> Vec<Set> {
+        let mut by_mode: BTreeMap<_, Ranges> = BTreeMap::new();
+        let modes = self.model.file_modes.iter();
+        let classes = self
+            .model
+            .account_ranges()
+            .map(|it| (it.class(), "accounts"));
+        for (zone, name) in modes
+            .map(|(zone, mode)| (*zone, mode.name()))
+            .chain(classes)
+        {
+            by_mode
+                .entry(name)
+                .or_default()
+                .push((zone.0.into(), zone.0.into()));
+        }
+        let with = |family, bits| {
+            self.claims
+                .of_family(family)
+                .filter(move |it| it.names(bits))
+        };
+        let permitted = with(Family::System, SystemPermission::MASK).chain(with(
+            Family::Socket,
+            SocketPermission::CreateUnmediated.bit(),
+        ));
+        let permitted = permitted.map(|it| it.sources.clone());
+        by_mode
+            .into_values()
+            .map(Set::of)
+            .chain(permitted)
+            .collect()
+    }
+
     /// The zones for which a rule requires the tunnel, each with that rule.
     fn encrypted_zones(&self) -> BTreeMap<ScId, u32> {
         if !self.meta.encrypts() {
             return BTreeMap::new();
         }
         self.entries(|image| {
-            let entries = image
-                .entries::<SystemEntry>()
-                .filter(|e| e.allow & ENCRYPT != 0);
+            let entries = image.entries::<SystemEntry>().filter(|e| e.marks(ENCRYPT));
             entries
                 .map(|e| (e.subject, e.rule & !CONDITIONAL))
                 .collect()

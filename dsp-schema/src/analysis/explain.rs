@@ -10,6 +10,7 @@ use super::question::Question;
 use super::set::Set;
 use crate::input::files;
 use crate::policy::{Body, Class, Permission};
+use dsi_engine::interface::Standing;
 use dsi_engine::text::escape_unprintable;
 use dsi_engine::{NetworkPermission, Reason, ScId};
 
@@ -103,9 +104,12 @@ impl Compiled {
                 }
                 _ => "denied: no transition grants it".to_owned(),
             },
-            (Step::Permission, Reason::None) if finding.rule == 0 => {
-                "allowed: no rule is needed and none denies it".to_owned()
-            }
+            (Step::Permission, Reason::None) if finding.rule == 0 => match question.interface() {
+                Some(it) if it.standing() == Standing::IpProtocol => {
+                    "allowed: no rule closes it, so the rules for its traffic decide".to_owned()
+                }
+                _ => "allowed: no rule is needed and none denies it".to_owned(),
+            },
             (Step::Permission, Reason::None) => {
                 format!("allowed by {rule}{}", self.way(question, finding))
             }

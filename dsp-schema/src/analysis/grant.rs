@@ -9,7 +9,7 @@ use super::compiled::Compiled;
 use super::operation::Operation;
 use super::paths::WORKLOAD_SOCKET;
 use super::question::{End, Question};
-use crate::policy::{Body, Class, Permission, ProcessFilter, is_of_init};
+use crate::policy::{KernelRight, ProcessFilter, is_of_init};
 use crate::text::attribute;
 use dsi_engine::instance::ANY_USER;
 use dsi_engine::{NetworkPermission, Reason, ScId, SnId, SystemPermission};
@@ -252,9 +252,15 @@ impl Compiled {
             .unwrap_or_else(|| question.widened_to_rule())
     }
 
-    /// The access that an `<allow>` for a question covers, if the short form is used. Only the short form can name a path.
+    /// The access that an `<allow>` for a question covers, if the short form is used. Only the short form can name a path
+    /// or an interface.
     fn short(&self, question: &Question) -> Option<Question> {
-        allow::narrowest(question).filter(|_| self.short_form || question.path().is_some())
+        let is_short = match allow::kernel_right(question) {
+            Some(KernelRight::Interface(_)) => true,
+            Some(_) => self.short_form && self.meta.has_safe_defaults(),
+            None => self.short_form || question.path().is_some(),
+        };
+        allow::narrowest(question).filter(|_| is_short)
     }
 
     /// The XML of a rule that would allow an access which no rule grants.
@@ -311,6 +317,14 @@ impl Compiled {
             Question::Start { .. } => Err(Obstacle::OfSome),
             question @ Question::Unix { source, target, .. } => {
                 allow(question, source, &End::of(*target, SnId::NONE))
+            }
+            question @ Question::Permission { source, .. }
+                if short.is_some() && allow::kernel_right(question).is_some() =>
+            {
+                Ok(Grant {
+                    traffic: Some(Traffic::of(question)),
+                    ..Grant::new("allow", vec![("from", zone(source.scid)?)])
+                })
             }
             question @ Question::Permission { source, target, .. } if short.is_some() => {
                 allow(question, source, target)
@@ -447,7 +461,7 @@ impl Compiled {
                     if *deed == Operation::System(SystemPermission::SetTime)
                         && !self.denies_the_clock(rule) =>
                 {
-                    question.widened_to_rule()
+                    self.narrowest(question)
                 }
                 (_, Reason::DeniedByRule, _) if self.is_accounts_rule(rule) => {
                     return Err(Obstacle::BetweenAccounts);
@@ -489,8 +503,10 @@ impl Compiled {
     /// Whether a rule explicitly denies setting the clock. A rule that denies only `sys_admin` does so only while no
     /// rule names `set_time`.
     fn denies_the_clock(&self, rule: u32) -> bool {
-        let body = self.model.rule(rule).map(|rule| &rule.body);
-        matches!(body, Some(Body::Permission(Permission { class: Class::System, permissions, .. }))
-            if permissions.deny & SystemPermission::SetTime.bit() != 0)
+        let denied = self
+            .model
+            .rule(rule)
+            .map(|it| it.body.system_permissions().deny);
+        denied.is_some_and(|bits| bits & SystemPermission::SetTime.bit() != 0)
     }
 }

@@ -6,8 +6,8 @@ use super::set::Set;
 use super::space::{ADDRESS, OWN_PORT, Point, REMOTE_PORT, SOURCE_NODE, Space, TARGET_NODE};
 use dsi_engine::permission::{CHROOT, CLOSED, REQUEST};
 use dsi_engine::{
-    Condition, Decision, NetworkPermission, Peer, Phase, Policy, ProcessPermission, Reason, Remote,
-    ScId, SnId, SocketPermission, SystemPermission,
+    Condition, Decision, Interface, NetworkPermission, Peer, Phase, Policy, ProcessPermission,
+    Reason, Remote, ScId, SnId, SocketPermission, SystemPermission,
 };
 use std::hash::Hash;
 
@@ -40,6 +40,8 @@ pub enum Operation {
     Reply,
     /// A process changes its root directory. `sys_admin` and `<zone>` allow it.
     Chroot,
+    /// A process uses an interface of the kernel.
+    Interface(Interface),
 }
 
 impl Operation {
@@ -53,6 +55,7 @@ impl Operation {
                 SystemPermission::SetTime.bit() | SystemPermission::SysAdmin.bit()
             }
             Self::System(permission) => permission.bit(),
+            Self::Interface(interface) => interface.bit(),
             Self::Chroot => SystemPermission::SysAdmin.bit() | CHROOT,
             Self::Datagram => {
                 NetworkPermission::Send.bit() | REQUEST | reverse(NetworkPermission::Receive.bit())
@@ -75,7 +78,7 @@ impl Operation {
 
     /// Whether the operation acts on the machine, and so has no target.
     pub fn is_system(self) -> bool {
-        self.family() == Family::System
+        matches!(self.family(), Family::System | Family::Interface(_))
     }
 
     /// Whether the operation concerns packets.
@@ -94,6 +97,7 @@ impl Operation {
             Self::Socket(_) => Family::Socket,
             Self::Process(_) => Family::Process,
             Self::System(_) | Self::Chroot => Family::System,
+            Self::Interface(interface) => Family::Interface(interface.page()),
             Self::Datagram | Self::Connection | Self::Multicast | Self::Reply => Family::Network,
         }
     }
@@ -103,7 +107,7 @@ impl Operation {
         match self.family() {
             Family::Socket => "socket",
             Family::Process => "process",
-            Family::System => "system",
+            Family::System | Family::Interface(_) => "system",
             Family::Network | Family::Association => "network",
             Family::Transition => "transition",
             Family::Hosting => "hosting",
@@ -121,6 +125,7 @@ impl Operation {
             Self::Multicast => NetworkPermission::Multicast.name(),
             Self::Reply => "reply",
             Self::Chroot => "chroot",
+            Self::Interface(interface) => interface.name(),
         }
     }
 }
@@ -131,6 +136,8 @@ pub(super) enum Family {
     Socket,
     Process,
     System,
+    /// The kernel's interfaces on one page of the image.
+    Interface(u16),
     Network,
     Transition,
     Hosting,
@@ -157,6 +164,7 @@ impl Family {
                 .map(Operation::System)
                 .chain([Operation::Chroot])
                 .collect(),
+            Self::Interface(page) => Interface::of_page(page).map(Operation::Interface).collect(),
             Self::Network => vec![
                 Operation::Datagram,
                 Operation::Connection,
@@ -296,6 +304,9 @@ impl AccessRequest {
             Operation::Multicast => policy.network_multicast(source, target, &remote),
             Operation::Reply => policy.network_reply(source, target, &remote),
             Operation::Chroot => policy.chroot(self.source, at.source_node),
+            Operation::Interface(interface) => {
+                policy.interface_with_permission(self.source, at.source_node, interface)
+            }
         }
     }
 

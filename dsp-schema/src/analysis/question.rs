@@ -7,7 +7,7 @@ use super::set::Set;
 use super::sets::addresses_of;
 use super::space::{ADDRESS, PHASE, SOURCE_NODE, Space, TARGET_NODE, TIME};
 use crate::policy::ProcessFilter;
-use dsi_engine::{Phase, ProcessPermission, ScId, SnId};
+use dsi_engine::{Interface, Phase, ProcessPermission, ScId, SnId};
 use std::net::IpAddr;
 
 /// The source or the target of a question.
@@ -123,6 +123,17 @@ impl Question {
         };
         let wanted = wanted(&access, &source, &target);
         Some((access, access.domain().intersection(&wanted)))
+    }
+
+    /// The interface of the kernel that the question is about.
+    pub const fn interface(&self) -> Option<Interface> {
+        match self {
+            Self::Permission {
+                deed: Operation::Interface(interface),
+                ..
+            } => Some(*interface),
+            _ => None,
+        }
     }
 
     /// The path of the AF_UNIX socket that the question is about.

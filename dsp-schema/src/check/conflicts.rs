@@ -24,10 +24,7 @@ pub(crate) fn topics(body: &Body, mut each: impl FnMut((u64, u64))) {
         }
         Body::Permission(it) => {
             let first = |zones: &Zones| zones.first().unwrap_or(ScId::KERNEL);
-            each((
-                pair(first(&it.ends.source), first(&it.ends.target)),
-                it.class as u64,
-            ));
+            each((pair(first(&it.ends.source), first(&it.ends.target)), 0));
         }
         // No `<deny>` has names, and names have limits of their own.
         Body::Access(it) if !it.has_names() => {
@@ -61,6 +58,7 @@ pub(super) fn contradictions(rules: &[&Rule], faults: &mut Collector) {
     containers::ties(rules, faults);
     nodes::ties(rules, faults);
     accesses(rules, faults);
+    kernel_rules(rules, faults);
     permissions(rules, faults);
 }
 
@@ -91,6 +89,27 @@ fn accesses(rules: &[&Rule], faults: &mut Collector) {
     }
 }
 
+/// Reports an item of `kernel` that is allowed and denied to the same zones.
+fn kernel_rules(rules: &[&Rule], faults: &mut Collector) {
+    let mut seen = HashMap::new();
+    for &rule in rules {
+        let Body::Kernel(it) = &rule.body else {
+            continue;
+        };
+        let against = it.rights.iter().find_map(|right| {
+            let key = (rule.part, rule.condition, &it.zones, &it.nodes, right);
+            let (allow, first) = *seen.entry(key).or_insert((it.allow, rule));
+            (allow != it.allow).then_some((right.name(), first))
+        });
+        if let Some((name, first)) = against {
+            let message = format!("contradictory rules: {name} is allowed and denied");
+            let help = "remove it from one of the two";
+            let fault = Problem::new("grant-and-deny", message, help).at(rule.span.clone());
+            faults.push(fault.with(first.span.clone(), OTHER));
+        }
+    }
+}
+
 /// The names of a class's permissions, with their bits.
 pub(super) const fn named(class: Class) -> &'static [(&'static str, u16)] {
     match class {
@@ -98,6 +117,7 @@ pub(super) const fn named(class: Class) -> &'static [(&'static str, u16)] {
         Class::Process => ProcessPermission::NAMED,
         Class::Socket => SocketPermission::NAMED,
         Class::System => SystemPermission::NAMED,
+        Class::Interface(_) => &[],
     }
 }
 

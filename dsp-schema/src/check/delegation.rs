@@ -51,6 +51,9 @@ fn beyond(given: &Zones, part: &Part, body: &Body) -> Option<Problem> {
             (permissions.grant != 0)
                 .then(|| Problem::not_delegated("a grant of system permissions"))
         }),
+        Body::Kernel(it) => not_own(&it.zones).or_else(|| {
+            (it.allow).then(|| Problem::not_delegated("an <allow> with the attribute kernel"))
+        }),
         Body::Transition {
             parent,
             binary,

@@ -3,7 +3,9 @@
 
 use super::consent::Sides;
 use crate::diagnostics::{Collector, Problem};
-use crate::policy::{Access, Body, Class, Peers, Permission, Piece, Policy, Rule, Zones};
+use crate::policy::{
+    Access, Body, Class, KernelRight, Peers, Permissions, Piece, Policy, Rule, Zones,
+};
 use dsi_engine::outside::Address;
 use dsi_engine::protocols::{SCTP, VRRP};
 use dsi_engine::{ScId, SocketPermission};
@@ -240,21 +242,21 @@ fn unmediated(policy: &Policy) -> Zones {
     let mut granted = Vec::from_iter(policy.default_allow.then_some((0, u32::MAX)));
     let mut denied = Vec::new();
     for rule in &policy.rules {
-        if let Body::Permission(Permission {
-            class: Class::Socket,
-            ends,
-            permissions,
-            ..
-        }) = &rule.body
-        {
-            let own = ends.source.intersection(&ends.target);
-            if permissions.grant & bit != 0 {
-                granted.extend_from_slice(own.runs());
+        let (own, nodes, permissions) = match &rule.body {
+            Body::Permission(it) if it.class == Class::Socket => {
+                let own = it.ends.source.intersection(&it.ends.target);
+                (own, &it.ends.source_nodes, it.permissions)
             }
-            if permissions.deny & bit != 0 && ends.source_nodes.is_any() && rule.condition.is_none()
-            {
-                denied.extend_from_slice(own.runs());
+            Body::Kernel(it) if it.rights.contains(&KernelRight::Unmediated) => {
+                (it.zones.clone(), &it.nodes, Permissions::of(it.allow, bit))
             }
+            _ => continue,
+        };
+        if permissions.grant & bit != 0 {
+            granted.extend_from_slice(own.runs());
+        }
+        if permissions.deny & bit != 0 && nodes.is_any() && rule.condition.is_none() {
+            denied.extend_from_slice(own.runs());
         }
     }
     Zones::of(granted).minus(&Zones::of(denied))

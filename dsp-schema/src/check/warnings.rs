@@ -7,7 +7,7 @@ use super::consent::Sides;
 use super::{containers, workloads};
 use crate::diagnostics::{Collector, Diagnostics, Problem, Source, zone_in_words};
 use crate::input::{encoding, files, stored};
-use crate::policy::{Body, Class, Nodes, Piece, Policy, Rule, Sets, Zones};
+use crate::policy::{Body, Class, KernelRight, Nodes, Piece, Policy, Rule, Sets, Zones};
 use crate::text::rfc3339;
 use dsi_engine::permission::{ASSOCIATE, CLOSED, REQUEST};
 use dsi_engine::unix::{UNIX_MASK, is_zone_socket};
@@ -135,6 +135,7 @@ fn unused(policy: &Policy, found: &mut Collector) {
                 let ends = access.from.zones.iter().chain(&access.to.zones);
                 runs.extend(ends.flat_map(Zones::runs));
             }
+            Body::Kernel(it) => runs.extend_from_slice(it.zones.runs()),
             Body::Permission(it) => {
                 runs.extend([it.ends.source.runs(), it.ends.target.runs()].concat())
             }
@@ -223,6 +224,9 @@ impl Piece<'_> {
 
 /// The names of a rule's permission bits in a class, as the rule's form (short or long) spells them.
 fn names(rule: &Rule, class: Class, bits: u16) -> Vec<&'static str> {
+    if let Body::Kernel(it) = &rule.body {
+        return it.rights.iter().map(|right| right.name()).collect();
+    }
     let all = match class {
         _ if !rule.body.is_short() => named(class),
         Class::Network => &[("tcp", CONNECT), ("udp", REQUEST), ("sctp", ASSOCIATE)][..],
@@ -244,6 +248,12 @@ fn idle(policy: &Policy, found: &mut Collector) {
         };
         match &rule.body {
             Body::Permission(it) if is_small([it.networks.len(), it.ports.len()]) => {
+                rule.body.pieces(add)
+            }
+            Body::Kernel(it)
+                if it.zones.count() <= MOST_PIECES
+                    || !it.rights.contains(&KernelRight::Unmediated) =>
+            {
                 rule.body.pieces(add)
             }
             Body::Access(it) => {

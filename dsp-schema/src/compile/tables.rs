@@ -6,8 +6,7 @@ use super::image::{ContainerRule, Draft, Named, UnixRule, Workload};
 use crate::bloom;
 use crate::check::Sides;
 use crate::policy::{
-    Body, Class, Defaults, Nodes, Permission, Permissions, Piece, Policy, ProcessFilter, Rule,
-    Selector, Zones,
+    Body, Class, Defaults, Nodes, Permissions, Piece, Policy, ProcessFilter, Rule, Selector, Zones,
     expand::{Merged, Placed, accesses, tuples},
 };
 use dsi_engine::image::ConditionEntry;
@@ -67,7 +66,7 @@ struct Tables<'d> {
     /// The selectors, each with what keeps it apart from identical ones.
     workloads: BTreeMap<(Selector, Option<u32>), (ScId, u32)>,
     processes: Merged<(ScId, SnId, ScId)>,
-    systems: Merged<(ScId, SnId)>,
+    systems: Merged<(ScId, SnId, u16)>,
     /// The zones that [`Self::mark`] has given a bit, with that bit.
     marked: BTreeSet<(ScId, u16)>,
     transitions: Vec<TransitionEntry>,
@@ -107,6 +106,9 @@ impl<'d> Tables<'d> {
                 None => self.processes.add(key, permissions, rule),
             }),
             (Class::System, _) => self.add_system(source, nodes, permissions, rule),
+            (Class::Interface(page), _) => accesses(source, nodes, target, |(zone, node, _)| {
+                self.systems.add((zone, node, page), permissions, rule)
+            }),
             // The module `protocols` builds these entries.
             (Class::Protocol, _) => {}
         }
@@ -167,7 +169,7 @@ impl<'d> Tables<'d> {
                     .entry(((**selector).clone(), rule.apart()))
                     .or_insert((*zone, number));
             }
-            Body::Permission(_) | Body::Access(_) => {}
+            Body::Permission(_) | Body::Access(_) | Body::Kernel(_) => {}
             // `programs`, `containers` and the module `files` build the entries of these rules.
             Body::Program { .. } | Body::Container { .. } | Body::Files { .. } => {}
         }
@@ -187,7 +189,7 @@ impl<'d> Tables<'d> {
         }
         for source in source.iter() {
             for node in source_nodes.iter() {
-                self.systems.add((source, node), permissions, rule);
+                self.systems.add((source, node, 0), permissions, rule);
             }
         }
     }
@@ -205,17 +207,19 @@ impl<'d> Tables<'d> {
     fn mark(&mut self, zone: ScId, grant: u16, rule: &Rule) {
         if self.marked.insert((zone, grant)) {
             let permissions = Permissions { grant, deny: 0 };
-            self.systems
-                .add((zone, SnId::NONE), permissions, rule.number_on_all_nodes());
+            self.systems.add(
+                (zone, SnId::NONE, 0),
+                permissions,
+                rule.number_on_all_nodes(),
+            );
         }
     }
 
     /// Whether any rule grants the permission to set the clock.
     fn clock_is_granted(&self) -> bool {
         *self.clock_is_granted.get_or_init(|| {
-            self.rules.iter().any(|rule| {
-                matches!(&rule.body, Body::Permission(Permission { class: Class::System, permissions, .. }) if permissions.grant & CLOCK != 0)
-            })
+            let mut bodies = self.rules.iter().map(|rule| &rule.body);
+            bodies.any(|body| body.system_permissions().grant & CLOCK != 0)
         })
     }
 
@@ -417,17 +421,17 @@ impl Merged<Tuple> {
     }
 }
 
-impl Merged<(ScId, SnId)> {
-    /// The entries of system permissions.
+impl Merged<(ScId, SnId, u16)> {
+    /// The entries of system permissions and interfaces.
     fn systems(self) -> Vec<SystemEntry> {
-        self.entries(|(subject, node)| SystemEntry::words(*subject, *node))
+        self.entries(|(subject, node, page)| SystemEntry::words(*subject, *node, *page))
             .into_iter()
-            .map(|((subject, node), p, rule)| SystemEntry {
+            .map(|((subject, node, page), p, rule)| SystemEntry {
                 subject,
                 node,
                 allow: p.grant,
                 deny: p.deny,
-                reserved: 0,
+                page,
                 rule,
             })
             .collect()

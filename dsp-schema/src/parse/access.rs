@@ -26,11 +26,15 @@ pub(super) const ATTRIBUTES: &[&str] = &[
     "to_nodes",
     "names",
     "sctp",
+    "kernel",
 ];
 
 impl Reader<'_> {
     pub(super) fn access(&mut self, node: Node<'_, '_>) -> Option<Body> {
         self.children::<0>(node, &[], []);
+        if let Some(list) = self.attribute(node, "kernel") {
+            return self.kernel_rule(node, &list);
+        }
         let [from, to] = ["from", "to"].map(|name| {
             let list = self.required_attribute(node, name)?;
             self.peers(name, &list)

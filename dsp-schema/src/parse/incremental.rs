@@ -13,7 +13,7 @@
 //! document are applied again.
 //!
 //! The children of `<rules>`, `<allow>` and `<deny>` are cut. Declarations, which include each `<zone>` with its children,
-//! are always parsed again.
+//! are always parsed again. So are the rules with `kernel`, because `from="*"` depends on all declarations.
 
 mod cuts;
 mod splice;

@@ -16,6 +16,7 @@ mod groups;
 mod hosts;
 mod includes;
 mod incremental;
+mod kernel;
 mod nodes;
 mod process;
 mod protocols;

@@ -44,8 +44,8 @@ type Namespaces = Vec<(Option<String>, String)>;
 pub(super) struct Outline {
     /// For each file, the namespaces that are in scope in its root and in its `<rules>`.
     pub(super) namespaces: Vec<[Namespaces; 2]>,
-    /// The offsets at which each child of a root begins and ends, in ascending order, except for `<allow>` and `<deny>`.
-    /// So the rules between two borders are adjacent.
+    /// The offsets at which each child of a root begins and ends, in ascending order, except for the `<allow>` and `<deny>`
+    /// of traffic. So the rules between two borders are adjacent.
     pub(super) borders: Vec<usize>,
 }
 
@@ -117,9 +117,9 @@ impl Reader<'_> {
             self.turn_to(n, file);
             let root = documents.get(file).map(Document::root_element);
             outline.namespaces.push([root, section].map(namespaces));
-            let others = children
-                .iter()
-                .filter(|it| !["allow", "deny"].contains(&it.tag_name().name()));
+            let others = children.iter().filter(|it| {
+                !["allow", "deny"].contains(&it.tag_name().name()) || it.has_attribute("kernel")
+            });
             let ranges = others.map(|it| self.place(it.range()));
             outline
                 .borders

@@ -2,6 +2,7 @@
 //! Lowers the rules that grant or deny permissions to *pieces*, which the checks and the compiler work on.
 
 use super::access::{Access, Traffic};
+use super::kernel::KernelRule;
 use super::members::{Zones, join};
 use super::permission::{Class, Ends, Permission, Permissions, Place};
 use super::rule::Body;
@@ -55,6 +56,7 @@ impl Body {
             Self::Permission(permission) => permission.pieces(each),
             Self::Zone { zone, .. } => implied(*zone, &mut each),
             Self::Access(access) if !access.has_names() => access.pieces(&mut each),
+            Self::Kernel(rule) => rule.pieces(&mut each),
             _ => {}
         }
     }
@@ -169,15 +171,29 @@ impl Access {
     }
 
     pub(crate) const fn permissions(&self, bits: u16) -> Permissions {
-        match self.allow {
-            true => Permissions {
-                grant: bits,
-                deny: 0,
-            },
-            false => Permissions {
-                grant: 0,
-                deny: bits,
-            },
+        Permissions::of(self.allow, bits)
+    }
+}
+
+impl KernelRule {
+    /// The bits that the rule names in each class.
+    pub(crate) fn classes(&self) -> BTreeMap<Class, u16> {
+        let mut classes = BTreeMap::new();
+        for (class, bit) in self.rights.iter().map(|it| it.place()) {
+            *classes.entry(class).or_default() |= bit;
+        }
+        classes
+    }
+
+    fn pieces<'r>(&self, each: &mut dyn FnMut(Piece<'r>)) {
+        for (class, bits) in self.classes() {
+            let mut add = |ends| each(Piece::new(class, ends, Permissions::of(self.allow, bits)));
+            match class {
+                Class::Socket => self.zones.iter().map(Zones::one).for_each(|zone| {
+                    add(Ends::local(zone.clone(), self.nodes.clone(), zone));
+                }),
+                _ => add(Ends::of_system(self.zones.clone(), self.nodes.clone())),
+            }
         }
     }
 }

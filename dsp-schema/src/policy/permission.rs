@@ -20,6 +20,8 @@ pub enum Class {
     Socket,
     /// The machine.
     System,
+    /// The kernel's interfaces on one page of the image. Only an `<allow>` or a `<deny>` names them.
+    Interface(u16),
 }
 
 impl Class {
@@ -29,7 +31,7 @@ impl Class {
             Self::Protocol | Self::Network => "network_permission",
             Self::Process => "process_permission",
             Self::Socket => "socket_permission",
-            Self::System => "system_permission",
+            Self::System | Self::Interface(_) => "system_permission",
         }
     }
 }
@@ -74,6 +76,14 @@ pub struct Permissions {
     pub grant: u16,
     /// The denied permission bits.
     pub deny: u16,
+}
+
+impl Permissions {
+    /// These bits, granted if `allow` and otherwise denied.
+    pub(crate) const fn of(allow: bool, bits: u16) -> Self {
+        let (grant, deny) = if allow { (bits, 0) } else { (0, bits) };
+        Self { grant, deny }
+    }
 }
 
 /// Addresses outside of the cluster, and the ports of a rule's target. Between two zones it has ports only.

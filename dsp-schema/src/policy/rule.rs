@@ -4,8 +4,9 @@
 use super::access::Access;
 use super::container::ContainerSelector;
 use super::files::ListedPath;
+use super::kernel::KernelRule;
 use super::members::{Nodes, Zones};
-use super::permission::Permission;
+use super::permission::{Class, Permission, Permissions};
 use super::process::{ProcessFilter, Selector};
 use super::program::ProgramDigest;
 use super::sets::PortRange;
@@ -180,6 +181,8 @@ pub enum Body {
     },
     /// An `<allow>` or a `<deny>`.
     Access(Box<Access>),
+    /// An `<allow>` or a `<deny>` with `kernel`.
+    Kernel(Box<KernelRule>),
 }
 
 /// Ranges of SnIDs.
@@ -202,7 +205,20 @@ impl Body {
                 _ => "files",
             },
             Self::Access(access) if access.allow => "allow",
-            Self::Access(_) => "deny",
+            Self::Kernel(rule) if rule.allow => "allow",
+            Self::Access(_) | Self::Kernel(_) => "deny",
+        }
+    }
+
+    /// The system permissions that the rule grants and denies by name.
+    pub(crate) fn system_permissions(&self) -> Permissions {
+        match self {
+            Self::Permission(it) if it.class == Class::System => it.permissions,
+            Self::Kernel(it) => {
+                let bits = it.classes().get(&Class::System).copied();
+                Permissions::of(it.allow, bits.unwrap_or(0))
+            }
+            _ => Permissions::of(true, 0),
         }
     }
 

@@ -39,7 +39,7 @@ impl Extent {
     fn of_permission(class: Class, ends: &Ends, [networks, ports]: [usize; 2]) -> Self {
         let len = match class {
             Class::Socket | Class::Process => SocketEntry::LEN,
-            Class::System => SystemEntry::LEN,
+            Class::System | Class::Interface(_) => SystemEntry::LEN,
             _ if networks + ports == 0 => NetworkEntry::LEN,
             _ if !ends.has_outside() => PortEntry::LEN,
             // Any address needs one entry for IPv4 and one for IPv6.
@@ -82,6 +82,13 @@ impl Body {
                 Extent::of_permission(it.class, &it.ends, [it.networks.len(), it.ports.len()])
             }
             Self::Access(access) => access.extent(),
+            Self::Kernel(it) => {
+                let classes = it.classes().len() as u64;
+                Extent::of(
+                    [it.zones.count(), it.nodes.count(), classes],
+                    SocketEntry::LEN,
+                )
+            }
             Self::Zone { nodes, signed, .. } => {
                 let mut extent = Extent::of_hosting(nodes, u64::from(!nodes.is_any()));
                 extent.factors[1] = 1;

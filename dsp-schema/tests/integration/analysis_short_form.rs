@@ -431,7 +431,7 @@ fn a_remedy_for_a_short_policy_is_an_allow_wherever_that_can_say_it() {
         ),
         ("web network:receive db port 53", "<network_permission>"),
         ("web signal db", "<process_permission>"),
-        ("20 chroot", "<system_permission>"),
+        ("20 chroot", r#"<allow from="20" kernel="sys_admin"/>"#),
     ] {
         let question = access(&before, asked);
         assert_eq!(

@@ -14,6 +14,7 @@ mod groups;
 mod hosts;
 mod incremental;
 mod input;
+mod kernel;
 mod lockout;
 mod network;
 mod nodes;

@@ -141,7 +141,9 @@ fn beyond(report: &Report) -> Option<&'static str> {
             "a schema of this version cannot limit some children of a free order and not others",
         );
     }
-    if message.starts_with("<program> has no attribute ") {
+    if message.starts_with("<program> has no attribute ")
+        || message.ends_with(" has no attribute to")
+    {
         return Some("a schema of this version cannot ask for one of several attributes");
     }
     if *code == "bad-port" && message.starts_with(|first: char| first.is_ascii_alphabetic()) {

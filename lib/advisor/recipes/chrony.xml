@@ -11,7 +11,5 @@
   <!-- logrotate runs chronyc, which binds a socket of its own for the answer. -->
   <allow from="default" to="chrony" unix="/run/chrony/chronyd.sock"/>
   <allow from="chrony" to="default" unix="/run/chrony/*"/>
-  <rules>
-    <system_permission><source_ScID>chrony</source_ScID><grant>set_time</grant></system_permission>
-  </rules>
+  <allow from="chrony" kernel="set_time"/>
 </recipe>

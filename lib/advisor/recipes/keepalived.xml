@@ -11,7 +11,5 @@
   </zone>
   <allow from="keepalived" to="keepalived outside" protocols="vrrp"/>
   <allow from="keepalived" to="default outside unbound" tcp="53" udp="53"/>
-  <rules>
-    <system_permission><source_ScID>keepalived</source_ScID><grant>net_admin</grant></system_permission>
-  </rules>
+  <allow from="keepalived" kernel="net_admin"/>
 </recipe>

@@ -8,7 +8,5 @@
   </zone>
   <allow from="ntp" to="outside" udp="123"/>
   <allow from="ntp" to="default outside unbound" tcp="53" udp="53"/>
-  <rules>
-    <system_permission><source_ScID>ntp</source_ScID><grant>set_time</grant></system_permission>
-  </rules>
+  <allow from="ntp" kernel="set_time"/>
 </recipe>

@@ -185,14 +185,6 @@ impl Container {
     }
 }
 
-/// The rule that lets a zone of system pods open raw sockets.
-pub(crate) fn raw_sockets(zone: &str) -> String {
-    format!(
-        "<socket_permission><source_ScID>{zone}</source_ScID><target_ScID>{zone}</target_ScID>\
-         <grant>create_unmediated</grant></socket_permission>"
-    )
-}
-
 /// The prefix `shop-web-` of Compose's names `shop-web-1` and `shop-web-run-HEX`. Older releases and podman-compose
 /// use underscores.
 fn compose_prefix(name: &str) -> Option<&str> {

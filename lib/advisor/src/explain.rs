@@ -241,7 +241,7 @@ fn propose(newest: &NamedPolicy, asked: &Query) -> Result<ProposedRules, String>
                 element: "",
                 rules: proposal.rules,
                 remarks,
-                warning: query::danger(&question).map(str::to_owned),
+                warning: query::danger(&[question]),
             })
         }
         Err(error) => Err(why_no_rule(newest, Some(&asked.question), &error)),

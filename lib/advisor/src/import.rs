@@ -147,7 +147,7 @@ fn translate(
     }
     .build(settings)?;
     let note = "kube-proxy and other system pods are denied net_admin and sys_admin; before you apply the policy, \
-                uncomment the <system_permission> at its end (see docs/integrations/kubernetes.md#system-pods)";
+                uncomment the <allow> at its end (see docs/integrations/kubernetes.md#system-pods)";
     remarks.notes.push(note.to_owned());
     let document = document::write(&zones, &rules, &mut remarks);
     check(&document)?;

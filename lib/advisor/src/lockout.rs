@@ -6,6 +6,7 @@
 pub mod addresses;
 pub mod applier;
 pub mod dhcp_ntp;
+pub mod kernel;
 pub mod logins;
 pub mod pods;
 pub mod ssh;

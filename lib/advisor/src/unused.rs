@@ -53,6 +53,7 @@ fn is_staged_deny(rule: &Rule) -> bool {
     rule.condition.staged
         && match &rule.body {
             Body::Access(it) => !it.allow,
+            Body::Kernel(it) => !it.allow,
             Body::Permission(it) => it.permissions.deny != 0,
             _ => false,
         }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use dsi_api::audit::{ADDRESS, CERTIFICATE, FLOWS_EVICTED, LIMIT, SOCKETS_FULL, UNCONFINED};
 use dsi_api::v1::{AuditEvent, Severity};
-use dsi_engine::ScId;
+use dsi_engine::{Interface, ScId};
 
 use super::finding::{
     ADDRESS_REFUSED, DENIAL_BURST, DUPLICATE_IDENTITY, FORGED_LABEL, Finding, Subject, ZONE_ESCAPE,
@@ -119,6 +119,8 @@ impl Denials {
             ("process", "trace") => Some(event.tscid),
             // Ordinary daemons try these capabilities and continue without them.
             ("system", "net_admin" | "set_time") => return None,
+            // So do programs that try an interface of the kernel, which leads out of no zone by itself.
+            ("system", name) if Interface::from_name(name).is_some() => return None,
             ("transition" | "system", _) | ("process", "use_credentials") => None,
             _ => return None,
         };

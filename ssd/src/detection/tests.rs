@@ -265,6 +265,7 @@ fn repeated_attempts_to_leave_a_zone_are_detected() {
         ("system", "label", "no-permission", true),
         ("system", "load_module", "denied-by-rule", true),
         ("system", "net_admin", "no-permission", false),
+        ("system", "io_uring", "no-permission", false),
         ("process", "signal", "no-permission", false),
         ("network", "connect", "no-permission", false),
     ] {

@@ -235,9 +235,7 @@ impl AnswerReport {
             permission,
             verdict: answer.verdict().name(),
             cases: answer.cases.iter().map(case).collect(),
-            warning: danger(question)
-                .filter(|_| remedy.is_some())
-                .map(str::to_owned),
+            warning: danger(&[*question]).filter(|_| remedy.is_some()),
             remedy,
         }
     }

@@ -203,6 +203,11 @@ fn changes(
             "these zones follow another zone's symbolic link only to a file that is open to that zone too: {confined}"
         );
         add("links", &message, None);
+        let message = format!(
+            "these zones need a rule for io_uring, user namespaces, keyrings, and the socket families and netlink \
+             protocols that ordinary services do not use: {confined}"
+        );
+        add("kernel-interfaces", &message, None);
     }
     if new.has_containers() {
         let message = "a container that no zone selects loses the rights of default when it restarts; `dsictl status` \

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy exposure`: what a zone could read, write and run on this machine.
+//! `dsictl policy exposure`: what a zone could read, write and run on this machine, and what it could use of the kernel.
 
 mod view;
 mod walk;
@@ -14,8 +14,8 @@ use std::{
 use clap::Args;
 use dsi_advisor::{file_scan::path_of, policy::NamedPolicy, time};
 use dsi_engine::text::escape_unprintable;
-use dsi_engine::{Moment, Phase, ScId};
-use dsp_schema::analysis::Topic;
+use dsi_engine::{Interface, Moment, Phase, ScId, SnId, interface::Standing};
+use dsp_schema::analysis::{End, Operation, Question, Topic, Verdict};
 use serde::Serialize;
 
 use self::{
@@ -61,6 +61,8 @@ struct Exposure {
     programs: Vec<String>,
     /// The zone's paths that do not exist here.
     missing: Vec<String>,
+    /// The kernel's interfaces that it may use beyond the ordinary ones, on some node or at some time.
+    kernel: Vec<&'static str>,
 }
 
 impl Report for Exposure {
@@ -104,7 +106,12 @@ impl Report for Exposure {
                 .map(|it| format!("{}: {}", it.path, it.reason))
                 .collect()
         };
-        let sections: [(&str, Vec<String>); 4] = [
+        let opens = |name: &&str| Some(format!("{name}: {}", Interface::from_name(name)?.opens()));
+        let sections: [(&str, Vec<String>); 5] = [
+            (
+                "It can use these interfaces of the kernel",
+                self.kernel.iter().filter_map(opens).collect(),
+            ),
             (
                 "It starts only these programs, and those that it pins",
                 self.programs.clone(),
@@ -262,5 +269,23 @@ fn examine(
         found,
         programs: programs().map(ToString::to_string).collect(),
         missing: missing.map(ToString::to_string).collect(),
+        kernel: open_interfaces(asked, zone),
     }
+}
+
+fn open_interfaces(asked: &NamedPolicy, zone: ScId) -> Vec<&'static str> {
+    let is_open = |interface: &&Interface| {
+        let question = Question::Permission {
+            deed: Operation::Interface(**interface),
+            receive: false,
+            source: End::of(zone, SnId::NONE),
+            target: End::of(ScId::KERNEL, SnId::NONE),
+        };
+        !matches!(
+            interface.standing(),
+            Standing::Ordinary | Standing::IpProtocol
+        ) && asked.policy.answer(&question).verdict() != Verdict::Denied
+    };
+    let open = Interface::ALL.iter().filter(is_open);
+    open.map(|it| it.name()).collect()
 }

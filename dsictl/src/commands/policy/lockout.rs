@@ -6,7 +6,7 @@ use dsi_advisor::{
     lockout::{
         Warning, addresses,
         applier::{Applier, Effect},
-        dhcp_ntp, logins, pods,
+        dhcp_ntp, kernel, logins, pods,
         ssh::{Connection, SshSession},
     },
     policy::NamedPolicy,
@@ -70,6 +70,18 @@ pub async fn check(
             force,
             output,
         )?;
+    }
+    for kernel::Breakage { locks_out, what } in kernel::breakages(asked) {
+        let (code, failure) = ("closes-kernel", Failure::ClosesKernel { what });
+        match locks_out {
+            // The damage may show only at the next boot, so requiring confirmation does not override this check.
+            true => refuse(code, failure, force, output)?,
+            false => output.warn(Warning {
+                code,
+                message: failure.to_string(),
+                help: "apply the rule with stage=\"audit\" first, to see who uses it".to_owned(),
+            }),
+        }
     }
     let now = now();
     let ports = status(client).await?.fail_safe_ports.into_iter();

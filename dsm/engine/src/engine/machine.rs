@@ -187,8 +187,8 @@ pub fn of_lockdown(reason: &[u8]) -> Option<SystemPermission> {
     })
 }
 
-/// The permission for a check of `perf_event_open`. The first check, of the call itself, needs none: a process may measure
-/// itself, and zones decide which other processes it may measure. The others are about the kernel or a whole CPU.
+/// The permission for a check of `perf_event_open`. The first check, of the call itself, needs none: the interface
+/// `perf_events` covers it, and zones decide which processes one may measure. The others are about the kernel or a whole CPU.
 #[inline]
 pub fn of_perf(is_call_itself: bool) -> Option<SystemPermission> {
     (!is_call_itself).then_some(TraceKernel)

@@ -7,6 +7,7 @@ mod flow;
 mod identifiers;
 mod identity;
 mod instance;
+mod interface;
 mod label;
 mod machine;
 mod netlink;

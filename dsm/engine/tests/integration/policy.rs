@@ -291,7 +291,7 @@ fn plain() -> impl Strategy<Value = Draft<'static>> {
                         node,
                         allow,
                         deny,
-                        reserved: 0,
+                        page: 0,
                         rule: next(),
                     });
                 }
@@ -812,7 +812,7 @@ proptest! {
             node: socket.1,
             allow: (bits & SystemPermission::MASK).max(1),
             deny: 0,
-            reserved: 0,
+            page: 0,
             rule: more.rules - 3,
         });
         let after = more.write().unwrap();
@@ -981,7 +981,7 @@ fn conditions_and_the_bits_of_their_rules_belong_together() {
                 node: SnId::NONE,
                 allow: 1,
                 deny: 0,
-                reserved: 0,
+                page: 0,
                 rule: rules[0],
             }],
             transitions: vec![entry(rules[1], 10)],

@@ -318,7 +318,7 @@ fn chroot_is_a_part_of_sys_admin() {
             node: SnId::NONE,
             allow,
             deny,
-            reserved: 0,
+            page: 0,
             rule: 1,
         }];
         let found = with(

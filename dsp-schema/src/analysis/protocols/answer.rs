@@ -96,7 +96,7 @@ impl<'p> ProtocolAnalysis<'p> {
             .has_sctp()
             .then(|| image.entries::<SystemEntry>());
         let marks = marks.into_iter().flatten();
-        let marks = marks.filter(|it| it.allow & SCTP_SOCKETS != 0 && it.subject != ScId::DEFAULT);
+        let marks = marks.filter(|it| it.marks(SCTP_SOCKETS) && it.subject != ScId::DEFAULT);
         Self {
             policy,
             entries,

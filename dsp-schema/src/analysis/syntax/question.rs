@@ -42,10 +42,7 @@ impl Reader<'_> {
             return None;
         };
         let system = verbs.iter().all(|verb| {
-            matches!(
-                verb,
-                Verb::Start | Verb::Operation(Operation::System(_) | Operation::Chroot)
-            )
+            *verb == Verb::Start || matches!(verb, Verb::Operation(it) if it.is_system())
         });
         let object = if system { None } else { words.get(2) };
         if !system && object.is_none() {

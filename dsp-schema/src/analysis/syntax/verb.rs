@@ -5,7 +5,9 @@ use super::tokens::part;
 use crate::analysis::operation::Operation;
 use crate::diagnostics::Problem;
 use crate::parse::{Reader, Value};
-use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
+use dsi_engine::{
+    Interface, NetworkPermission, ProcessPermission, SocketPermission, SystemPermission,
+};
 
 /// What a word between subject and object asks for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,7 +64,8 @@ fn verbs() -> Vec<(&'static str, &'static str, Verb)> {
             Verb::Operation(Operation::System(*permission)),
         ));
     }
-    for deed in [Operation::Reply, Operation::Chroot] {
+    let interfaces = Interface::ALL.iter().copied().map(Operation::Interface);
+    for deed in interfaces.chain([Operation::Reply, Operation::Chroot]) {
         verbs.push((deed.class(), deed.permission(), Verb::Operation(deed)));
     }
     verbs.push(("workload", "start", Verb::Start));

@@ -95,7 +95,7 @@ impl Write for SystemEntry {
         out.put(node16(self.node));
         out.put(self.allow.to_le_bytes());
         out.put(self.deny.to_le_bytes());
-        out.put(self.reserved.to_le_bytes());
+        out.put(self.page.to_le_bytes());
         out.put(self.rule.to_le_bytes());
     }
 }

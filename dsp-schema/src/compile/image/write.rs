@@ -154,7 +154,7 @@ impl Draft<'_> {
             || !limits.is_empty()
             || has_hosts
             || placed & protocols::MASK != 0
-            || self.systems.iter().any(|e| e.allow & PERMISSIVE != 0);
+            || self.systems.iter().any(|e| e.marks(PERMISSIVE));
         let flags = self.flags();
         let needs_version_7 = flags & flags::VERSION_7 != 0;
         let instances: Vec<(InstanceEntry, &str)> = self.instances.iter().map(named).collect();
@@ -294,7 +294,7 @@ impl Draft<'_> {
             | flag(self.encrypt_all, flags::ENCRYPT_ALL)
             | flag(self.perimeter, flags::PERIMETER)
             | flag(
-                self.systems.iter().any(|e| e.allow & ENCRYPT != 0),
+                self.systems.iter().any(|e| e.marks(ENCRYPT)),
                 flags::ENCRYPT_ZONES,
             )
             | flag(self.unload, flags::UNLOAD)

@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 
 use dsi_engine::{
-    NetworkPermission, ProcessPermission, Reason, ScId, SnId, SocketPermission, SystemPermission,
-    host::DNS_PORT, identity::WORKLOAD_SOCKET, outside::Address,
+    Interface, NetworkPermission, ProcessPermission, Reason, ScId, SnId, SocketPermission,
+    SystemPermission, host::DNS_PORT, identity::WORKLOAD_SOCKET, outside::Address,
 };
 use dsp_schema::{
     analysis::{Answer, Compiled, End, Operation, Question, SocketPath, Verdict, When, Within},
@@ -157,10 +157,12 @@ fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
         "system" if refusal.permission == Operation::Chroot.permission() => {
             local(Operation::Chroot, ScId::KERNEL)
         }
-        "system" => local(
-            Operation::System(SystemPermission::from_name(&refusal.permission)?),
-            ScId::KERNEL,
-        ),
+        "system" => {
+            let name = &refusal.permission;
+            let interface = || Interface::from_name(name).map(Operation::Interface);
+            let permission = SystemPermission::from_name(name).map(Operation::System);
+            local(permission.or_else(interface)?, ScId::KERNEL)
+        }
         "transition" => plain(Question::Execute {
             parent: source,
             binary: target,
@@ -233,8 +235,21 @@ pub(crate) fn generalised(question: &Question, policy: &Compiled) -> Option<&'st
     }
 }
 
-/// Why a rule that allows this query would undo the zone's confinement.
-pub fn danger(question: &Question) -> Option<&'static str> {
+/// Why one rule that allows these queries would weaken the zone's confinement.
+pub fn danger(questions: &[Question]) -> Option<String> {
+    let interfaces = questions.iter().filter_map(Question::interface);
+    let opened = Vec::from_iter(interfaces.map(Interface::opens));
+    match opened[..] {
+        [] => questions.iter().find_map(way_out).map(str::to_owned),
+        _ => Some(format!(
+            "this lets the zone reach any fault in {}",
+            opened.join("; and in ")
+        )),
+    }
+}
+
+/// How a zone could leave its confinement if a rule allowed this query.
+pub(crate) fn way_out(question: &Question) -> Option<&'static str> {
     /// Name suffixes of sockets that start programs on request: systemd, D-Bus and container runtimes.
     const COMMANDING: [&str; 7] = [
         "/systemd/private",

@@ -103,8 +103,7 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &mut Remarks) -> Str
     body += &xml_comment(&format!("{SECTION_END}. Add your own rules below."));
     body += "\n  <!-- kube-proxy needs the following rule. It lets the zone's pods reconfigure their node. -->\n";
     body += &xml_comment(&format!(
-        "<rules><system_permission><source_ScID>{proxy}</source_ScID><grant>net_admin sys_admin</grant></system_permission>{}</rules>",
-        crate::container::raw_sockets(proxy)
+        "<allow from=\"{proxy}\" kernel=\"net_admin sys_admin create_unmediated\"/>"
     ));
     xml + &body + "</DSP>\n"
 }

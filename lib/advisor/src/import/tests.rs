@@ -195,9 +195,7 @@ fn permissions_of_kube_proxy_only_need_to_be_uncommented() {
         let mut imported = translate(&text);
         assert!(imported.remarks.notes[0].contains("net_admin"));
         let rule = format!(
-            "<rules><system_permission><source_ScID>kube-system.{zone}</source_ScID>\
-             <grant>net_admin sys_admin</grant></system_permission>{}</rules>",
-            crate::container::raw_sockets(&format!("kube-system.{zone}"))
+            "<allow from=\"kube-system.{zone}\" kernel=\"net_admin sys_admin create_unmediated\"/>"
         );
         let comment = format!("<!-- {rule} -->");
         assert!(imported.document.contains(&comment), "{zone}");

@@ -13,7 +13,6 @@ use super::{
     propose::{Allow, Proposal, Zone, selector},
     recipe_rules::Extras,
 };
-use crate::container::raw_sockets;
 use crate::text::xml_comment;
 
 /// A document, and what it adds to the existing one.
@@ -67,7 +66,7 @@ fn write(
     existing: Option<(&Path, &str)>,
     more: &str,
 ) -> Result<Written, InferError> {
-    let (mut short, mut long) = (String::new(), String::new());
+    let mut short = String::new();
     let (mut zones, mut rules) = (0, 0);
     let none = Extras::default();
     for zone in &proposal.zones {
@@ -80,43 +79,30 @@ fn write(
         short += &extras.rules.concat();
         rules += zone.allows.len() + extras.rules.len();
         if !zone.system.is_empty() {
-            let grant: Vec<&str> = zone.system.iter().copied().collect();
-            let _ = writeln!(
-                long,
-                "    <system_permission><source_ScID>{}</source_ScID><grant>{}</grant></system_permission>",
-                zone.name,
-                grant.join(" ")
-            );
-            rules += 1;
-        }
-        // iptables opens a raw socket for sets of addresses, which kube-proxy and Calico use.
-        if zone.workload.is_some() && zone.system.contains("net_admin") {
-            let _ = writeln!(long, "    {}", raw_sockets(&zone.name));
+            let mut items = Vec::from_iter(zone.system.iter().copied());
+            // iptables opens a raw socket for sets of addresses, which kube-proxy and Calico use.
+            if zone.workload.is_some() && zone.system.contains("net_admin") {
+                items.push("create_unmediated");
+            }
+            let (name, items) = (&zone.name, items.join(" "));
+            let _ = writeln!(short, "  <allow from=\"{name}\" kernel=\"{items}\"/>");
             rules += 1;
         }
     }
     short += accounts;
     zones += usize::from(!accounts.is_empty());
     let text = match existing {
-        Some((file, text)) => added(file, text, &short, &long)?,
+        Some((file, text)) => added(file, text, &short)?,
         None => format!(
             "{HEADER}<DSP xmlns=\"{NAMESPACE}\" mode=\"permissive\" default=\"deny\"{more}>\n\
-             {DEFAULT_ZONE}{short}{}</DSP>\n",
-            rules_section(&long)
+             {DEFAULT_ZONE}{short}</DSP>\n"
         ),
     };
     Ok(Written { text, zones, rules })
 }
 
-fn rules_section(rules: &str) -> String {
-    match rules {
-        "" => String::new(),
-        rules => format!("\n  <rules>\n{rules}  </rules>\n"),
-    }
-}
-
-/// Puts short-form elements at the end of a document, and long-form rules at the end of its `<rules>`.
-fn added(file: &Path, text: &str, short: &str, long: &str) -> Result<String, InferError> {
+/// Puts elements at the end of a document.
+fn added(file: &Path, text: &str, elements: &str) -> Result<String, InferError> {
     let damaged = |detail: String| InferError::Damaged {
         path: file.to_owned(),
         detail,
@@ -133,22 +119,12 @@ fn added(file: &Path, text: &str, short: &str, long: &str) -> Result<String, Inf
             prefix: prefix.to_owned(),
         });
     }
-    let mut changes = Vec::new();
-    let mut short = short.to_owned();
-    match root.children().find(|it| it.tag_name().name() == "rules") {
-        Some(rules) if !long.is_empty() => changes.push(end_of(text, rules, long)),
-        _ => short += &rules_section(long),
+    let mut whole = text.to_owned();
+    if !elements.is_empty() {
+        let (range, more) = end_of(text, root, elements);
+        whole.replace_range(range, &more);
     }
-    if !short.is_empty() {
-        changes.push(end_of(text, root, &short));
-    }
-    // Apply the edits from last to first, so that no edit shifts the offsets of the remaining ones.
-    changes.sort_by_key(|(range, _)| std::cmp::Reverse((range.start, range.end)));
-    let mut text = text.to_owned();
-    for (range, more) in changes {
-        text.replace_range(range, &more);
-    }
-    Ok(text)
+    Ok(whole)
 }
 
 /// The edit that inserts `more` into a section: right before the end tag, on separate lines.
@@ -237,13 +213,7 @@ mod tests {
     use super::*;
 
     fn more(text: &str) -> String {
-        added(
-            Path::new("policy.xml"),
-            text,
-            "  <zone/>\n",
-            "    <hosting/>\n",
-        )
-        .unwrap()
+        added(Path::new("policy.xml"), text, "  <zone/>\n").unwrap()
     }
 
     #[test]
@@ -251,17 +221,10 @@ mod tests {
         let text = "<DSP>\n  <!-- </rules> -->\n  <rules>\n    <a/>\n  </rules>\n  <b/>\n</DSP>";
         assert_eq!(
             more(text),
-            "<DSP>\n  <!-- </rules> -->\n  <rules>\n    <a/>\n    <hosting/>\n  </rules>\n  <b/>\n  <zone/>\n</DSP>"
+            "<DSP>\n  <!-- </rules> -->\n  <rules>\n    <a/>\n  </rules>\n  <b/>\n  <zone/>\n</DSP>"
         );
-        assert_eq!(
-            more("<DSP><rules/></DSP>"),
-            "<DSP><rules>\n    <hosting/>\n</rules>\n  <zone/>\n</DSP>"
-        );
-        assert_eq!(
-            more("<DSP mode='x'/>"),
-            "<DSP mode='x'>\n  <zone/>\n\n  <rules>\n    <hosting/>\n  </rules>\n</DSP>"
-        );
-        assert_eq!(added(Path::new("x"), text, "", "").unwrap(), text);
+        assert_eq!(more("<DSP mode='x'/>"), "<DSP mode='x'>\n  <zone/>\n</DSP>");
+        assert_eq!(added(Path::new("x"), text, "").unwrap(), text);
     }
 
     #[test]
@@ -269,7 +232,6 @@ mod tests {
         let error = added(
             Path::new("x"),
             "<d:DSP xmlns:d=\"u\"><d:rules/></d:DSP>",
-            "",
             "x",
         )
         .unwrap_err();

@@ -16,8 +16,8 @@
 
 use std::sync::LazyLock;
 
-use dsi_engine::{SystemPermission, image::FileRole};
-use dsp_schema::policy::FilePath;
+use dsi_engine::image::FileRole;
+use dsp_schema::policy::{FilePath, KernelRight};
 use roxmltree::{Document, Node};
 
 use super::{ports::Port, propose::selector};
@@ -55,7 +55,7 @@ pub struct Recipe {
     pub notes: Vec<String>,
     /// Its `<allow>` elements.
     pub rules: Vec<Rule>,
-    /// The system permissions of its zone.
+    /// The items of `kernel` for its zone.
     pub system: Vec<&'static str>,
     /// The package database of the systems that it is for.
     database: &'static str,
@@ -100,16 +100,16 @@ impl Recipe {
             }
             let text = |attribute| node.attribute(attribute).unwrap_or_default().to_owned();
             match node.tag_name().name() {
-                "recipe" | "zone" | "rules" | "system_permission" | "source_ScID" => {}
+                "recipe" | "zone" => {}
                 "note" => recipe.notes.push(node.text()?.to_owned()),
                 "workload" => recipe.workloads.push((text("unit"), text("path"))),
-                "allow" => recipe.rules.push(Rule::parse(node)?),
-                "grant" => {
-                    for word in node.text()?.split_whitespace() {
-                        let permission = SystemPermission::from_name(word)?;
-                        recipe.system.push(permission.name());
+                "allow" if node.has_attribute("kernel") => {
+                    for word in words(node, "kernel") {
+                        let right = KernelRight::all().find(|it| it.name() == word)?;
+                        recipe.system.push(right.name());
                     }
                 }
+                "allow" => recipe.rules.push(Rule::parse(node)?),
                 "files" => {
                     let zone = node.parent()?.attribute("name")?;
                     for &(role, attribute) in FileRole::ATTRIBUTES {

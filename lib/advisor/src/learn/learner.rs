@@ -23,7 +23,7 @@ use crate::event::{
     denial::Denial,
     query::{
         FIRST_EPHEMERAL, Query, asked, asked_of_packet, danger, in_terms_of, is_answer,
-        is_for_the_rules,
+        is_for_the_rules, way_out,
     },
 };
 
@@ -45,7 +45,7 @@ const UNASKED: &str = "the ports suggest a reply, which anyone can send unsolici
      only from its own requests";
 
 /// A proposed rule, the events that it was derived from, and any warning about the rule.
-type Draft = (Addition, Occurrences, Option<&'static str>);
+type Draft = (Addition, Occurrences, Option<String>);
 
 /// Collects events and derives rules from them.
 pub struct Learner<'p> {
@@ -252,7 +252,7 @@ impl<'p> Learner<'p> {
             return Ok(());
         }
         let has_lost_its_path =
-            !refusal.path.is_empty() && refusal.class != "network" && question.path().is_none();
+            !refusal.path.is_empty() && refusal.class == "process" && question.path().is_none();
         if has_lost_its_path && is_short {
             return Err("no rule can match only this socket".to_owned());
         }
@@ -371,7 +371,7 @@ impl<'p> Learner<'p> {
                 true => self.policy.association_grant(&about),
                 false => self.policy.grant(&about),
             };
-            made.push((danger(&about), grant?, about, seen));
+            made.push((way_out(&about), grant?, about, seen));
         }
         // Sort, so that rules with the same source and target are adjacent.
         made.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
@@ -392,7 +392,11 @@ impl<'p> Learner<'p> {
                 additions.push((addition, seen, warning));
             }
         }
-        Ok(additions)
+        let with_warning = |(addition, seen, _): (Addition, _, _)| {
+            let warning = danger(&addition.about);
+            (addition, seen, warning)
+        };
+        Ok(additions.into_iter().map(with_warning).collect())
     }
 
     /// Derives rules from the collected events, and tests them against the policy.
@@ -420,7 +424,7 @@ impl<'p> Learner<'p> {
         };
         let (mut additions, mut seen) = (Vec::new(), Vec::new());
         for (mut addition, events, warning) in self.additions()?.into_iter().chain(others) {
-            addition.comment = Some(events.comment_with(warning));
+            addition.comment = Some(events.comment_with(warning.as_deref()));
             additions.push(addition);
             seen.push((events, warning));
         }

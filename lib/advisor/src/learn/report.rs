@@ -19,7 +19,7 @@ const ALL_NODES: &str = "a learned <allow> names no node, so access seen on one 
 pub struct LearnedRules {
     pub(super) proposal: Proposal,
     /// For each rule, the events that it was derived from, and its warning.
-    pub(super) seen: Vec<(Occurrences, Option<&'static str>)>,
+    pub(super) seen: Vec<(Occurrences, Option<String>)>,
     pub(super) files: Vec<FileRule>,
     pub(super) left_out: Vec<LeftOut>,
     pub(super) account: EventCounts,
@@ -42,7 +42,7 @@ pub(super) struct LearnedRule {
     binaries: Vec<String>,
     /// Why the rule would undo the zone's confinement.
     #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<&'static str>,
+    warning: Option<String>,
     /// The zone whose element a `<files>` belongs in.
     #[serde(skip_serializing_if = "Option::is_none")]
     zone: Option<String>,
@@ -52,7 +52,7 @@ pub(super) struct LearnedRule {
 }
 
 impl LearnedRule {
-    fn new(xml: String, seen: &Occurrences, warning: Option<&'static str>) -> Self {
+    fn new(xml: String, seen: &Occurrences, warning: Option<String>) -> Self {
         Self {
             xml,
             times: seen.count,
@@ -116,12 +116,16 @@ impl LearnReport {
     /// Reports on the rules for the policy called `policy`. `with_document` includes the whole extended policy.
     pub fn new(policy: &str, made: LearnedRules, wider: Widening, with_document: bool) -> Self {
         let rules = made.proposal.rules.iter().zip(&made.seen);
-        let rules =
-            rules.map(|(xml, (seen, warning))| LearnedRule::new(xml.clone(), seen, *warning));
+        let rules = rules
+            .map(|(xml, (seen, warning))| LearnedRule::new(xml.clone(), seen, warning.clone()));
         let files = made.files.iter().map(|rule| LearnedRule {
             zone: Some(rule.addition.zone.clone()),
             file: rule.part.clone(),
-            ..LearnedRule::new(rule.addition.xml(""), &rule.seen, rule.warning)
+            ..LearnedRule::new(
+                rule.addition.xml(""),
+                &rule.seen,
+                rule.warning.map(str::to_owned),
+            )
         });
         let mut remarks = wider.remarks();
         let is_short = |xml: &String| xml.starts_with("<allow");
@@ -186,12 +190,13 @@ pub fn remarks(report: &LearnReport) -> Vec<String> {
             seen.replies
         ));
     }
-    remarks.extend(
-        report
-            .rules
-            .iter()
-            .filter_map(|rule| Some(format!("WARNING: {}: {}", rule.warning?, rule.line()))),
-    );
+    remarks.extend(report.rules.iter().filter_map(|rule| {
+        Some(format!(
+            "WARNING: {}: {}",
+            rule.warning.as_ref()?,
+            rule.line()
+        ))
+    }));
     let included = report
         .rules
         .iter()

@@ -629,3 +629,26 @@ fn addresses_that_were_looked_up_become_rules_with_names() {
         ]
     );
 }
+
+#[test]
+fn interfaces_become_one_line_that_says_what_it_opens() {
+    let event = |permission: &str, path: &str| Denial {
+        class: "system".into(),
+        tscid: 0,
+        path: path.into(),
+        ..socket(permission, "podman", 1)
+    };
+    let events = [
+        event("user_namespaces", ""),
+        event("keyrings", ""),
+        event("autoload", "char-major-10-200"),
+    ];
+    let rules = learned(&events, Widening::default()).proposal.rules;
+    let [rule] = &rules[..] else {
+        panic!("{rules:?}");
+    };
+    let start =
+        r#"<allow from="shop" kernel="user_namespaces keyrings autoload" comment="WARNING: "#;
+    assert!(rule.starts_with(start), "{rule}");
+    assert!(rule.contains("; and in the kernel's keyrings"), "{rule}");
+}

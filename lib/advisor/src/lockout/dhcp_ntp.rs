@@ -244,8 +244,7 @@ fn clock(new: &NamedPolicy) -> impl Iterator<Item = Warning> {
             code: "cuts-off-clock",
             message: format!("{} would not let zone {zone} set the clock", new.name),
             help: format!(
-                "if its NTP client should set the clock, add to the rules: \
-                 <system_permission><source_ScID>{zone}</source_ScID><grant>set_time</grant></system_permission>"
+                "if its NTP client should set the clock, add <allow from=\"{zone}\" kernel=\"set_time\"/>"
             ),
         }
     })

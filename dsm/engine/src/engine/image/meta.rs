@@ -38,6 +38,8 @@ pub struct PolicyMeta {
     pub(in super::super) containers: Table,
     /// Where the file rules are in the image.
     pub(in super::super) files: Text,
+    /// The first of them, which are the zones' modes.
+    pub(in super::super) file_modes: Text,
     /// Where the node limits are in the image.
     pub(in super::super) node_limits: Text,
     /// Where the grants by host name are in the image.
@@ -96,6 +98,7 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     programs: Table::EMPTY,
     containers: Table::EMPTY,
     files: Text { offset: 0, len: 0 },
+    file_modes: Text { offset: 0, len: 0 },
     node_limits: Text { offset: 0, len: 0 },
     host_grants: Text { offset: 0, len: 0 },
     resolvers: Text { offset: 0, len: 0 },

@@ -84,7 +84,7 @@ impl<'a> Image<'a> {
     /// The zones that have `mode="permissive"`, in no particular order.
     pub fn permissive_zones(&self) -> impl Iterator<Item = ScId> + 'a {
         let entries = self.entries::<SystemEntry>();
-        entries.filter_map(|e| (e.allow & PERMISSIVE != 0).then_some(e.subject))
+        entries.filter_map(|e| e.marks(PERMISSIVE).then_some(e.subject))
     }
 
     /// A name or path that an entry refers to.

@@ -4,6 +4,7 @@
 
 mod container;
 mod hosts;
+mod interface;
 mod nodes;
 mod ports;
 mod program;
@@ -288,25 +289,26 @@ impl<'a> Policy<'a> {
         finding
     }
 
-    fn probe_system(&self, subject: ScId, node: SnId, bit: u16, finding: &mut Finding) {
-        self.scan(
-            &self.meta.systems,
-            SystemEntry::words(subject, node),
-            |e: &SystemEntry| {
-                if e.subject == subject && e.node == node {
+    /// What the system permissions say: those for any node and those for this one.
+    pub(super) fn find_system(&self, subject: ScId, node: SnId, bit: u16) -> Finding {
+        self.find_on_page(subject, node, 0, bit)
+    }
+
+    /// The same on any [page](SystemEntry::page).
+    fn find_on_page(&self, subject: ScId, node: SnId, page: u16, bit: u16) -> Finding {
+        let (subject, mut finding) = (self.class_of(subject), Finding::default());
+        let mut probe = |node| {
+            let words = SystemEntry::words(subject, node, page);
+            self.scan(&self.meta.systems, words, |e: &SystemEntry| {
+                if (e.subject, e.node, e.page) == (subject, node, page) {
                     finding.note(self, bit, e.allow, e.deny, e.rule);
                 }
                 false
-            },
-        );
-    }
-
-    /// What the system permissions say: those for any node and those for this one.
-    pub(super) fn find_system(&self, subject: ScId, node: SnId, bit: u16) -> Finding {
-        let (subject, mut finding) = (self.class_of(subject), Finding::default());
-        self.probe_system(subject, SnId::NONE, bit, &mut finding);
+            });
+        };
+        probe(SnId::NONE);
         if !node.is_none() {
-            self.probe_system(subject, node, bit, &mut finding);
+            probe(node);
         }
         finding
     }
@@ -316,9 +318,9 @@ impl<'a> Policy<'a> {
         let (zone, mut found) = (self.class_of(zone), false);
         self.scan(
             &self.meta.systems,
-            SystemEntry::words(zone, SnId::NONE),
+            SystemEntry::words(zone, SnId::NONE, 0),
             |e: &SystemEntry| {
-                found = e.subject == zone && e.allow & bit != 0;
+                found = e.subject == zone && e.marks(bit);
                 found
             },
         );

@@ -3,6 +3,7 @@
 
 use super::super::super::bytes::{array_at, u16_at, u32_at};
 use super::super::super::ids::{ScId, SnId};
+use super::super::super::interface::Interface;
 use super::super::super::permission::{
     ProcessPermission, SocketPermission, SystemPermission, BY_USER, CHROOT, CLOSED, ENCRYPT,
     PERMISSIVE, SCTP_SOCKETS,
@@ -94,7 +95,7 @@ impl<const PROCESS: bool> Entry for AccessEntry<PROCESS> {
     }
 }
 
-/// System permission.
+/// System permissions, or interfaces of the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SystemEntry {
     /// The process.
@@ -105,8 +106,8 @@ pub struct SystemEntry {
     pub allow: u16,
     /// Permissions denied.
     pub deny: u16,
-    /// Zero.
-    pub reserved: u16,
+    /// 0 for system permissions, or the [page](Interface::page) of the interfaces, which version 12 adds.
+    pub page: u16,
     /// Rule id.
     pub rule: u32,
 }
@@ -114,11 +115,17 @@ pub struct SystemEntry {
 impl SystemEntry {
     /// The words of a key.
     #[inline(always)]
-    pub const fn words(subject: ScId, node: SnId) -> (u64, u64) {
+    pub const fn words(subject: ScId, node: SnId, page: u16) -> (u64, u64) {
         (
             subject.0 as u64,
-            Kind::SystemPermission as u64 | (node.get() as u64) << 16,
+            Kind::SystemPermission as u64 | (node.get() as u64) << 16 | (page as u64) << 32,
         )
+    }
+
+    /// Whether it grants one of these bits of page 0.
+    #[inline(always)]
+    pub const fn marks(&self, bits: u16) -> bool {
+        self.page == 0 && self.allow & bits != 0
     }
 }
 
@@ -134,13 +141,13 @@ impl Entry for SystemEntry {
             node: SnId::from_u16(u16_at(&e, 4)),
             allow: u16_at(&e, 6),
             deny: u16_at(&e, 8),
-            reserved: u16_at(&e, 10),
+            page: u16_at(&e, 10),
             rule: u32_at(&e, 12),
         }
     }
 
     fn key(&self) -> (u64, u64) {
-        Self::words(self.subject, self.node)
+        Self::words(self.subject, self.node, self.page)
     }
 
     fn rule(&self) -> u32 {
@@ -148,17 +155,12 @@ impl Entry for SystemEntry {
     }
 
     fn fault(&self) -> Option<(usize, &'static str, u64)> {
+        let known = match self.page {
+            0 => SystemPermission::MASK | CHROOT | ENCRYPT | PERMISSIVE | SCTP_SOCKETS | BY_USER,
+            page => Interface::of_page(page).fold(0, |all, it| all | it.bit()),
+        };
         zone_fault(0, self.subject)
-            .or_else(|| {
-                mask_fault(
-                    6,
-                    self.allow,
-                    self.deny,
-                    SystemPermission::MASK | CHROOT | ENCRYPT | PERMISSIVE | SCTP_SOCKETS | BY_USER,
-                )
-            })
-            .or_else(|| {
-                (self.reserved != 0).then_some((10, "zero in reserved bytes", self.reserved as u64))
-            })
+            .or_else(|| (known == 0).then_some((10, "a known page", self.page as u64)))
+            .or_else(|| mask_fault(6, self.allow, self.deny, known))
     }
 }

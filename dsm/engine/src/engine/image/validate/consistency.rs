@@ -10,8 +10,8 @@ use super::super::super::permission::{
 use super::super::super::policy::Policy;
 use super::super::super::protocols;
 use super::super::entries::{
-    ContainerEntry, Entry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry, ProcessEntry,
-    ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, UnixEntry,
+    ContainerEntry, Entry, FileEntry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry,
+    ProcessEntry, ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, Text, UnixEntry,
 };
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
@@ -49,7 +49,13 @@ impl Summary {
         summary.add_networks(bytes, meta)?;
         summary.add_outsides(bytes, meta)?;
         summary.add_systems(bytes, meta)?;
-        let mut grants = Policy::from_validated(bytes, meta).host_grants();
+        let policy = Policy::from_validated(bytes, meta);
+        let modes = policy.files().take_while(|it| it.path.is_empty()).count();
+        summary.meta.file_modes = Text {
+            len: modes.wrapping_mul(FileEntry::HEAD_LEN) as u32,
+            ..meta.files
+        };
+        let mut grants = policy.host_grants();
         summary.meta.requests |= grants.any(|it| it.allow & REQUEST != 0);
         Ok(summary)
     }
@@ -115,6 +121,15 @@ impl Summary {
 
     fn add_systems(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
         each(bytes, &meta.systems, |at, e: SystemEntry| {
+            if e.page != 0 {
+                let expected = "interfaces only in version 12";
+                return check(
+                    meta.format >= 12,
+                    at.wrapping_add(10),
+                    expected,
+                    e.page.into(),
+                );
+            }
             let at = at.wrapping_add(6);
             let masks = [e.allow, e.deny];
             self.chroots |= has_bit(meta, (CHROOT, 6), at, masks)?;
