@@ -5,9 +5,10 @@
 use super::define::entries;
 use super::errno::errno;
 use super::inode::on_change;
+use super::interface::on_interface;
 use crate::engine::files::{Access, Change, InodeMode, Open, OpenChecks};
 use crate::engine::machine::{Part, PROC};
-use crate::engine::ScId;
+use crate::engine::{Interface, ScId};
 use crate::hooks::files::{self, deputies, links, planted, strict};
 use crate::hooks::packets::protocols::Kind;
 use crate::hooks::processes::{machine, process};
@@ -76,6 +77,10 @@ unsafe fn on_command(file: *const bindings::file, hook: &'static str) -> c_int {
 ///
 /// `file` is an open file.
 unsafe fn on_ioctl(file: *const bindings::file, command: u32, hook: &'static str) -> c_int {
+    let refusal = on_interface(Interface::of_ioctl(command), hook);
+    if refusal != 0 {
+        return refusal;
+    }
     // SAFETY: by the caller's promise.
     match Change::of_ioctl(unsafe { sys::mode_of(file) }, command) {
         // SAFETY: as above.

@@ -4,8 +4,9 @@
 
 use super::define::entries;
 use super::errno::errno;
-use crate::engine::{self, SystemPermission};
-use crate::hooks::processes::machine;
+use super::interface::on_interface;
+use crate::engine::{self, machine::Capability, Interface, SystemPermission};
+use crate::hooks::processes::{interfaces, machine};
 use crate::sys::bindings;
 use crate::sys::system;
 use crate::sys::task::CredRef;
@@ -37,16 +38,18 @@ entries! {
         capability: c_int,
         options: u32,
     ) -> c_int {
-        // SAFETY: the hook's argument.
-        let Some(part) = (unsafe { system::of_capability(ns, capability) }) else {
+        let Some(part) = engine::machine::of_capability(capability) else {
             return 0;
         };
-        // SAFETY: the hook's argument.
-        let cred = unsafe { CredRef::from_raw(cred) };
-        errno(
-            machine::capability(part, cred, system::is_quiet_capability(options)),
-            EPERM,
-        )
+        // SAFETY: the hook's arguments.
+        let (cred, is_initial) = unsafe { (CredRef::from_raw(cred), bindings::dsm_is_initial_user_ns(ns)) };
+        let is_quiet = system::is_quiet_capability(options);
+        let verdict = match part {
+            _ if is_initial => machine::capability(part, cred, is_quiet),
+            Capability::Of(_) if !is_quiet => interfaces::capability_in_namespace(cred),
+            _ => Ok(()),
+        };
+        errno(verdict, EPERM)
     }
 
     fn dsm_hook_locked_down(what: u32) -> c_int {
@@ -64,6 +67,9 @@ entries! {
     }
 
     fn dsm_hook_perf_event_open(kind: c_int) -> c_int {
-        on_machine(system::of_perf(kind), "perf_event_open", EACCES)
+        match system::of_perf(kind) {
+            None => on_interface(Some(Interface::PerfEvents), "perf_event_open"),
+            permission => on_machine(permission, "perf_event_open", EACCES),
+        }
     }
 }

@@ -11,6 +11,7 @@ mod file;
 mod handover;
 mod hosts;
 mod inode;
+mod interface;
 mod ipc;
 mod machine;
 mod netlink;

@@ -4,7 +4,8 @@
 
 use super::define::entries;
 use super::errno::errno;
-use crate::engine::outside::Address;
+use super::interface::on_interface;
+use crate::engine::{outside::Address, Interface};
 use crate::hooks::sockets::{calls, create, known_calls, option, unix};
 use crate::hooks::Verdict;
 use crate::state::sockets;
@@ -62,10 +63,11 @@ unsafe fn on_any_socket(
 /// The socket is that of a hook that is running.
 unsafe fn on_other(sock: *const bindings::socket, sends: bool, hook: &'static str) -> c_int {
     // SAFETY: by the caller's promise.
-    match unsafe { net::sock_of(sock).filter(|_| net::is_unmediated(sock)) } {
-        Some(sock) => errno(create::on_unmediated(sock, sends, hook), EACCES),
-        None => 0,
-    }
+    let (Some(sock), is_unmediated) = (unsafe { (net::sock_of(sock), net::is_unmediated(sock)) })
+    else {
+        return 0;
+    };
+    errno(create::on_other(sock, is_unmediated, sends, hook), EACCES)
 }
 
 /// A message on a socket that is neither TCP nor UDP.
@@ -144,6 +146,9 @@ entries! {
         // SAFETY: the hook's argument.
         if unsafe { net::is_ping(sock) } {
             return errno(option::set_bare(level, optname), EPERM);
+        }
+        if let interface @ Some(_) = Interface::of_socket_option(level, optname) {
+            return on_interface(interface, "socket_setsockopt");
         }
         if option::maps_ring(level, optname) {
             // SAFETY: the hook's argument.

@@ -4,8 +4,9 @@
 
 use super::define::entries;
 use super::errno::{errno, status};
-use crate::engine::packet;
-use crate::hooks::packets::plaintext;
+use super::interface::on_interface;
+use crate::engine::{packet, Interface};
+use crate::hooks::packets::{plaintext, protocols::Kind};
 use crate::hooks::sockets::{create, lifecycle};
 use crate::state::{handshakes::Handshake, sockets};
 use crate::sys::bindings;
@@ -103,7 +104,14 @@ entries! {
         protocol: c_int,
         kern: c_int,
     ) -> c_int {
-        errno(create::create(family, kind, protocol, kern != 0), EACCES)
+        if kern != 0 {
+            return 0;
+        }
+        let interface = Interface::of_socket(family, kind, protocol);
+        match on_interface(interface, "socket_create") {
+            0 => errno(create::create(family, interface, || Kind::of(family, kind, protocol)), EACCES),
+            refusal => refusal,
+        }
     }
 
     fn dsm_hook_socket_post_create(

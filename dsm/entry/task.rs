@@ -4,8 +4,9 @@
 
 use super::define::entries;
 use super::errno::{errno, status};
+use super::interface::on_interface;
 use super::machine::on_machine;
-use crate::engine::ScId;
+use crate::engine::{Interface, ScId};
 use crate::hooks::processes::exec;
 use crate::state::{owners, tasks};
 use crate::sys::bindings;
@@ -22,7 +23,11 @@ entries! {
     }
 
     fn dsm_hook_task_alloc(task: *mut bindings::task_struct, flags: u64) -> c_int {
-        let refusal = on_machine(system::of_clone(flags), "task_alloc", EPERM);
+        // Enterprise Linux 9 has no hook for user namespaces.
+        let refusal = match on_interface(Interface::of_clone(flags), "task_alloc") {
+            0 => on_machine(system::of_clone(flags), "task_alloc", EPERM),
+            refusal => refusal,
+        };
         if refusal != 0 {
             return refusal;
         }

@@ -7,6 +7,7 @@ pub(crate) mod containers;
 pub(super) mod contexts;
 pub(crate) mod cred;
 pub(crate) mod exec;
+pub(crate) mod interfaces;
 pub(crate) mod machine;
 pub(crate) mod process;
 pub(crate) mod programs;

@@ -7,7 +7,7 @@ use super::files::Dentry;
 use super::sync::ptrmap::{self, Held};
 use super::task::TaskRef;
 use crate::engine::files::NewAttributes;
-use crate::engine::machine::{self, Capability, Identity, Part, TraceMode};
+use crate::engine::machine::{self, Identity, Part, TraceMode};
 use crate::engine::system_call::{Architecture, SystemCall};
 use crate::engine::SystemPermission;
 use core::ptr::null;
@@ -45,20 +45,6 @@ pub(super) fn running_call() -> SystemCall {
     };
     // SAFETY: any context may call it.
     SystemCall::of(architecture, unsafe { bindings::dsm_native_call() })
-}
-
-/// What a capability takes besides itself; nothing in a user's own name space.
-///
-/// # Safety
-///
-/// `ns` is a user name space.
-#[inline]
-pub(crate) unsafe fn of_capability(
-    ns: *const bindings::user_namespace,
-    capability: i32,
-) -> Option<Capability> {
-    // SAFETY: by the caller's promise.
-    machine::of_capability(capability).filter(|_| unsafe { bindings::dsm_is_initial_user_ns(ns) })
 }
 
 /// An open file, or one that is being opened.

@@ -191,6 +191,12 @@ pub(crate) fn system_call() -> u32 {
     unsafe { bindings::dsm_system_call() }
 }
 
+/// Whether the running task is in a system call for keys.
+pub(crate) fn is_key_call() -> bool {
+    // SAFETY: may be asked in any context.
+    unsafe { bindings::dsm_is_key_call() }
+}
+
 /// Credentials that are not freed while the value lives.
 #[derive(Clone, Copy)]
 pub(crate) struct CredRef<'a>(*const bindings::cred, PhantomData<&'a ()>);

@@ -12,7 +12,7 @@ use crate::counters::{self, Event};
 use crate::engine::outside::Address;
 use crate::engine::protocols::{is_nameable, Far, Opener, SCTP, VRRP};
 use crate::engine::{
-    Class, Decision, Peer, Policy, Reason, ScId, SocketPermission, SystemPermission,
+    Class, Decision, Interface, Peer, Policy, Reason, ScId, SocketPermission, SystemPermission,
 };
 use crate::hooks::{allows_all, decide, enforce, refuse, AuditContext, Object, Verdict};
 use crate::state::{self, nodes, policy, sockets};
@@ -34,6 +34,8 @@ pub(crate) enum Kind {
     /// A tun or tap device that a user creates in their own network namespace, as for a rootless
     /// container. Its packets reach only the process that holds it, whose sockets are checked.
     UsersTun,
+    /// A socket of a family without labels, which a rule can allow by name.
+    Family(Interface),
     /// A socket or device that fits none of the other kinds. No rule for an IP protocol can allow
     /// it.
     Other,
@@ -57,7 +59,9 @@ impl Kind {
             (AF_INET | AF_INET6, SOCK_STREAM | SOCK_SEQPACKET, Ok(SCTP))
             | (AF_INET | AF_INET6, SOCK_SEQPACKET, Ok(0)) => Self::Sctp,
             (AF_PACKET, ..) if matches!(protocol, ARP | IPV6) => Self::Announcer,
-            _ => Self::Other,
+            _ => Interface::of_socket(family, kind, protocol)
+                .filter(|it| it.is_unlabelled())
+                .map_or(Self::Other, Self::Family),
         }
     }
 
@@ -73,7 +77,7 @@ impl Kind {
         match self {
             Self::Protocol(number) => number,
             Self::Sctp => SCTP,
-            Self::Announcer | Self::UsersTun | Self::Other => 0,
+            Self::Announcer | Self::UsersTun | Self::Family(_) | Self::Other => 0,
         }
     }
 }
@@ -96,6 +100,13 @@ pub(in crate::hooks) fn rules_allow_socket(
             Kind::Sctp => policy.has_sctp_grant(zone) || has(SCTP),
             Kind::Announcer => {
                 has(VRRP) && policy.system(zone, own, SystemPermission::NetAdmin).permit
+                    || policy.grants_interface(zone, own, Interface::Packet)
+            }
+            // A permissive policy has logged a closed family, and the rule for that is enough.
+            Kind::Family(family) => {
+                policy.grants_interface(zone, own, family)
+                    || !policy.meta().enforcing()
+                        && policy.interface(zone, own, family).is_refusal()
             }
             Kind::UsersTun => policy.is_short_form_zone(zone, own),
             Kind::Other => false,

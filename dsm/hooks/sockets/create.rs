@@ -4,39 +4,36 @@
 //! context.
 
 use super::calls;
+use crate::engine::interface::{Interface, Standing};
 use crate::engine::{Flow, ScId, SocketPermission};
 use crate::hooks::packets::protocols::{self, Kind};
+use crate::hooks::processes::interfaces;
 use crate::hooks::{allows_all, decide, Refused, Verdict, NO_FLOW};
 use crate::state::{self, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::{self, Held};
 use core::sync::atomic::Ordering;
 
-const AF_UNIX: i32 = 1;
-const AF_INET: i32 = 2;
-const AF_INET6: i32 = 10;
-const AF_NETLINK: i32 = 16;
-const AF_ALG: i32 = 38;
-const SOCK_STREAM: i32 = 1;
-const SOCK_DGRAM: i32 = 2;
-const IPPROTO_ICMP: i32 = 1;
-const IPPROTO_TCP: i32 = 6;
-const IPPROTO_UDP: i32 = 17;
-const IPPROTO_MPTCP: i32 = 262;
-
 const UNMEDIATED: SocketPermission = SocketPermission::CreateUnmediated;
 
-/// Decides whether the process may create a socket of this family, type and protocol.
-pub(crate) fn create(family: i32, kind: i32, protocol: i32, kern: bool) -> Verdict {
+/// Decides whether the process may create a socket of the internet families, or one whose traffic
+/// cannot be labelled. `interface` is the socket's, which the process may use.
+#[inline(always)]
+pub(crate) fn create(
+    family: i32,
+    interface: Option<Interface>,
+    kind: impl FnOnce() -> Kind,
+) -> Verdict {
     const HOOK: &str = "socket_create";
+    const AF_UNIX: i32 = 1;
     let generation = state::generation();
-    match (family, kind, protocol) {
-        _ if kern || allows_all(generation) => return Ok(()),
-        (AF_UNIX | AF_NETLINK | AF_ALG, _, _) => return Ok(()),
-        (AF_INET | AF_INET6, SOCK_STREAM, 0 | IPPROTO_TCP | IPPROTO_MPTCP)
-        | (AF_INET | AF_INET6, SOCK_DGRAM, 0 | IPPROTO_UDP)
-        | (AF_INET, SOCK_DGRAM, IPPROTO_ICMP) => {}
-        _ => return unmediated(Kind::of(family, kind, protocol), HOOK),
+    match interface.map(Interface::standing) {
+        _ if family == AF_UNIX || allows_all(generation) => return Ok(()),
+        Some(Standing::IpProtocol | Standing::Unlabelled | Standing::Raw) => {
+            return unmediated(kind(), HOOK)
+        }
+        Some(_) if interface != Some(Interface::IpMptcp) => return Ok(()),
+        _ => {}
     }
     let (ends, is_granted) = ptrmap::read(|held| {
         let ends = [tasks::current(held); 2];
@@ -86,17 +83,40 @@ pub(crate) fn unmediated(kind: Kind, hook: &'static str) -> Verdict {
         })
 }
 
+/// Decides whether the process may use an open socket that is neither TCP nor UDP. The policy may
+/// have closed its interface since it was created.
+pub(crate) fn on_other(
+    sock: SockRef<'_>,
+    is_unmediated: bool,
+    sends: bool,
+    hook: &'static str,
+) -> Verdict {
+    let [family, kind, protocol] = sock.arguments();
+    let interface = Interface::of_socket(family, kind, protocol);
+    if let Some(interface) = interface.filter(|_| !sock.is_kernels()) {
+        interfaces::open(interface, hook)?;
+    }
+    match is_unmediated {
+        true => on_unmediated(sock, sends, hook),
+        false => Ok(()),
+    }
+}
+
 /// Decides whether the process may use an open socket whose traffic cannot be labelled. A rule that
 /// allows an IP protocol covers only sockets that the process's own zone owns, because the packet
 /// hooks apply the rules of the socket's owner.
-pub(crate) fn on_unmediated(sock: SockRef<'_>, sends: bool, hook: &'static str) -> Verdict {
+fn on_unmediated(sock: SockRef<'_>, sends: bool, hook: &'static str) -> Verdict {
     let kind = Kind::of_socket(sock);
     if kind == Kind::Sctp && ptrmap::read(|held| allow_own_sctp(sock, held)) {
         return Ok(());
     }
     let is_own = ptrmap::read(|held| sockets::owner(sock, held) == Some(tasks::current(held)));
-    let kind = Some(kind).filter(|kind| is_own && (sends || *kind != Kind::Announcer));
-    unmediated(kind.unwrap_or(Kind::Other), hook)
+    let kind = match kind {
+        _ if !is_own => Kind::Other,
+        Kind::Announcer if !sends => Kind::Family(Interface::Packet),
+        kind => kind,
+    };
+    unmediated(kind, hook)
 }
 
 /// Whether the process's zone owns an SCTP socket, and may use it without a log entry. If so, caches

@@ -7,6 +7,7 @@
 #ifndef DSM_SYS_HOOKS_H
 #define DSM_SYS_HOOKS_H
 
+struct __key_reference_with_attributes;
 struct cred;
 union bpf_attr;
 struct dentry;
@@ -18,11 +19,13 @@ struct inode;
 struct io_uring_cmd;
 struct kern_ipc_perm;
 struct kernel_siginfo;
+struct key;
 struct linux_binprm;
 struct mnt_idmap;
 struct msghdr;
 struct path;
 struct posix_acl;
+struct qstr;
 struct request_sock;
 struct rlimit;
 struct sctp_association;
@@ -91,6 +94,11 @@ struct vm_area_struct;
 	H(locked_down)						\
 	H(bpf)							\
 	H(perf_event_open)					\
+	DSM_USERNS_HOOK(H)					\
+	H(inode_init_security_anon)				\
+	H(key_alloc)						\
+	H(key_permission)					\
+	H(kernel_module_request)				\
 	H(task_kill)						\
 	H(task_setrlimit)					\
 	H(task_setnice)						\
@@ -186,6 +194,12 @@ int dsm_hook_syslog(int action);
 int dsm_hook_locked_down(unsigned int what);	/* enum lockdown_reason */
 int dsm_hook_bpf(int cmd, union bpf_attr *attr, unsigned int size, bool kernel);
 int dsm_hook_perf_event_open(int type);
+int dsm_hook_userns_create(const struct cred *cred);
+int dsm_hook_inode_init_security_anon(struct inode *inode, const struct qstr *name, const struct inode *context);
+int dsm_hook_key_alloc(struct key *key, const struct cred *cred, unsigned long flags);
+int dsm_hook_key_permission(struct __key_reference_with_attributes *key, const struct cred *cred,
+			    unsigned int need);	/* enum key_need_perm */
+int dsm_hook_kernel_module_request(char *alias);
 int dsm_hook_task_kill(struct task_struct *p, struct kernel_siginfo *info, int sig,
 		       const struct cred *cred);
 int dsm_hook_task_setrlimit(struct task_struct *p, unsigned int resource, struct rlimit *limit);

@@ -123,6 +123,8 @@ bool dsm_cred_lent(const struct cred *cred);
 u32 dsm_system_call(void);
 u32 dsm_native_call(void);
 bool dsm_receives_many(void);
+bool dsm_is_key_call(void);
+int dsm_on_anonymous_file(const u8 *name, size_t len);
 
 /* program.c */
 const struct task_struct *dsm_init_task(void);

@@ -35,6 +35,11 @@ typeof(inode_state_read_once(NULL)) probe;
 static_assert(sizeof_field(union security_list_options, inode_xattr_skipcap));
 #endif
 
+#ifdef PROBE_USERNS_CREATE
+#include <linux/lsm_hooks.h>
+static_assert(sizeof_field(union security_list_options, userns_create));
+#endif
+
 #ifdef PROBE_FILE_USER_PATH
 #include <linux/fs.h>
 typeof(&file_user_path) probe;

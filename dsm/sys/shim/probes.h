@@ -40,6 +40,12 @@
 #define DSM_FILE_SETATTR_HOOK(H)
 #endif
 
+#ifdef DSM_HAVE_USERNS_CREATE
+#define DSM_USERNS_HOOK(H) H(userns_create)
+#else
+#define DSM_USERNS_HOOK(H)
+#endif
+
 /* Without it, SELinux demands CAP_SYS_ADMIN for labelling a file, beside the CAP_MAC_ADMIN that this module demands. */
 #ifdef DSM_HAVE_XATTR_SKIPCAP
 #define DSM_XATTR_SKIPCAP_HOOK(H) H(inode_xattr_skipcap)

@@ -29,6 +29,12 @@ static inline bool is_recvmmsg(u32 number)
 	return number == __NR_ia32_recvmmsg || number == __NR_ia32_recvmmsg_time64;
 }
 
+/* add_key, request_key and keyctl have consecutive numbers in every ABI. */
+static inline bool is_key_call(u32 number)
+{
+	return (in_ia32_syscall() ? number - __NR_ia32_add_key : (number & ~__X32_SYSCALL_BIT) - __NR_add_key) < 3;
+}
+
 #elif defined(CONFIG_ARM64)
 
 #include <asm/unistd_compat_32.h>
@@ -43,6 +49,11 @@ static inline bool is_recvmmsg(u32 number)
 	if (in_compat_syscall())
 		return number == __NR_compat32_recvmmsg || number == __NR_compat32_recvmmsg_time64;
 	return number == __NR_recvmmsg;
+}
+
+static inline bool is_key_call(u32 number)
+{
+	return number - (in_compat_syscall() ? __NR_compat32_add_key : __NR_add_key) < 3;
 }
 
 #else

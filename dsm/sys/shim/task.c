@@ -416,6 +416,17 @@ bool dsm_receives_many(void)
 	return is_recvmmsg(dsm_system_call());
 }
 
+/* Whether the running task is in add_key(), request_key() or keyctl(). */
+bool dsm_is_key_call(void)
+{
+	return is_key_call(dsm_system_call());
+}
+
+int dsm_hook_inode_init_security_anon(struct inode *inode, const struct qstr *name, const struct inode *context)
+{
+	return dsm_on_anonymous_file(name->name, name->len);
+}
+
 bool dsm_may_label(void)
 {
 	return capable(CAP_MAC_ADMIN);
