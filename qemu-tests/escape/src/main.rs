@@ -5,6 +5,7 @@
 //! matter of the suite `escape`; this program decides nothing. `dsi-escape numbers` prints its numbers of the system calls
 //! mount and chroot.
 
+mod interfaces;
 mod run;
 mod ways;
 

@@ -58,7 +58,7 @@ pub fn victim() -> ! {
     }
 }
 
-fn number<T: std::str::FromStr>(arguments: &[&str], index: usize) -> T {
+pub fn number<T: std::str::FromStr>(arguments: &[&str], index: usize) -> T {
     arguments
         .get(index)
         .and_then(|text| text.parse().ok())
@@ -76,6 +76,7 @@ fn word<'a>(arguments: &[&'a str], index: usize) -> &'a str {
 /// Goes one way.
 pub fn go(name: &str, a: &[&str]) -> Outcome {
     match name {
+        "open" => crate::interfaces::open(a),
         "kill" => kill(number(a, 0), number(a, 1)),
         "pidfd-signal" => pidfd_signal(number(a, 0)),
         "sigio" => sigio(number(a, 0)),
@@ -763,7 +764,7 @@ fn chroot(dir: &str) -> Outcome {
 }
 
 /// Sets the loopback device up, which it is, or in a new name space is not.
-fn lo() -> Outcome {
+pub fn lo() -> Outcome {
     // SAFETY: plain numbers.
     let fd = check(
         unsafe { libc::socket(libc::AF_UNIX, libc::SOCK_DGRAM | libc::SOCK_CLOEXEC, 0) }.into(),

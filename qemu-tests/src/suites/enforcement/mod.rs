@@ -7,6 +7,7 @@ pub mod devices;
 pub mod files;
 pub mod flows;
 pub mod handshake;
+pub mod interfaces;
 pub mod ipv6;
 pub mod label;
 pub mod nat;

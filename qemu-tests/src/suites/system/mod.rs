@@ -14,6 +14,7 @@ pub mod harness;
 pub mod hosting;
 pub mod images;
 pub mod installed;
+pub mod kernel_rules;
 pub mod kubernetes;
 pub mod module;
 mod nginx_token;

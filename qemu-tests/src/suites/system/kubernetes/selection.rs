@@ -121,7 +121,7 @@ pub fn infer(cluster: &Cluster) -> TestResult {
     let grants = Vec::from_iter(
         policy
             .lines()
-            .filter(|it| it.contains("<system_permission>") && it.contains("net_admin")),
+            .filter(|it| it.contains(" kernel=") && it.contains("net_admin")),
     );
     check!(
         grants.iter().any(|it| it.contains("kube")) && !grants.iter().any(|it| it.contains("blog")),
