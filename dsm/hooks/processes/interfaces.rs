@@ -81,10 +81,10 @@ fn is_probe(interface: Interface) -> bool {
         let mut words = [0; process::WORDS];
         records::describe_process(&mut words);
         let words = words.map(u64::to_ne_bytes);
-        let text = words
-            .get(process::PROGRAM)
-            .unwrap_or_default()
-            .as_flattened();
-        interface.is_probed_by(text.split(|byte| *byte == 0).next().unwrap_or_default())
+        // Container runtimes execute a copy of themselves, so only their process's name shows what they are.
+        [process::PROGRAM, process::COMM].into_iter().any(|field| {
+            let text = words.get(field).unwrap_or_default().as_flattened();
+            interface.is_probed_by(text.split(|byte| *byte == 0).next().unwrap_or_default())
+        })
     }
 }

@@ -68,4 +68,6 @@
   <rules>
     <system_permission><source_ScID>time</source_ScID><grant>set_time</grant></system_permission>
   </rules>
+  <!-- Both try to reach files from a namespace of their own. -->
+  <allow from="intruder report" kernel="user_namespaces autoload"/>
 </DSP>

@@ -240,7 +240,7 @@ impl Interface {
         }
     }
 
-    /// Whether the program at this path is known to try the interface and to go on without it. For the empty path, whether
+    /// Whether the program with this path or name is known to try the interface and to go on without it. For the empty path, whether
     /// every program is.
     pub fn is_probed_by(self, path: &[u8]) -> bool {
         // An upgrade may have replaced the file.
@@ -267,7 +267,10 @@ const PROBES: &[(Interface, &str)] = &[
         Interface::Keyrings,
         "sshd sshd-session login su sudo runuser",
     ),
-    (Interface::Keyrings, "systemd systemd-executor runc crun"),
+    (
+        Interface::Keyrings,
+        "systemd systemd-executor runc:[2:INIT] crun",
+    ),
     // OpenSSL tries it on every connection.
     (Interface::TcpUlp, ""),
     (Interface::NetlinkSockDiag, "ss"),

@@ -137,8 +137,14 @@ fn install_with<'a>(
     elements: &str,
 ) -> Result<&'a Node, Failure> {
     let node = cluster.node("munster")?;
+    // The file rules must also hold for a zone that may mount in a namespace of its own.
+    let is_declared = |zone: &&str| elements.contains(&format!(r#"name="{zone}""#));
+    let zones = ["web", "db"].into_iter().filter(is_declared);
+    let zones = zones.filter(|_| defaults == Defaults::Safe);
+    let rule = |zone| format!(r#"<allow from="{zone}" kernel="user_namespaces autoload"/>"#);
+    let namespaces = String::from_iter(zones.map(rule));
     let text = format!(
-        r#"<DSP xmlns="urn:dsi:dsp:1" unload="permit" encryption="optional" {attributes}>{elements}</DSP>"#
+        r#"<DSP xmlns="urn:dsi:dsp:1" unload="permit" encryption="optional" {attributes}>{elements}{namespaces}</DSP>"#
     );
     let document = Policy::parse_with("suite", text.as_bytes(), defaults)
         .map_err(|errors| Failure::new(errors.to_string()))?;

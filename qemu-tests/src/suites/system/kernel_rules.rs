@@ -101,9 +101,9 @@ fn ordinary(cluster: &mut Cluster) -> TestResult {
         let logged = Vec::from_iter(denials::since(node, mark).into_iter().filter(is_interface));
         check!(logged.is_empty(), "{}", logged.join("\n"));
     }
-    run(node, "opener alg:open=socket,38,5,0")?.says("alg errno-97")?;
+    run(node, "/usr/local/bin/opener alg:open=socket,38,5,0")?.says("alg errno-97")?;
     enforce(node, "")?;
-    run(node, "opener alg:open=socket,38,5,0")?
+    run(node, "/usr/local/bin/opener alg:open=socket,38,5,0")?
         .says("alg done")
         .map(drop)
 }
@@ -130,8 +130,7 @@ fn lockout(cluster: &mut Cluster) -> TestResult {
 
 fn io_uring(cluster: &mut Cluster) -> TestResult {
     let node = cluster.node("munster")?;
-    let ring =
-        "systemd-run --unit ring --wait --pipe --quiet -p User=nobody opener ring:open=io_uring";
+    let ring = "systemd-run --unit ring --wait --pipe --quiet -p User=nobody /usr/local/bin/opener ring:open=io_uring";
     enforce(node, "")?;
     run(node, ring)?.says("ring EPERM")?;
     write(node, "permissive", "")?;
