@@ -2,6 +2,7 @@
 /*
  * Measures programs with IMA. Whether a measurement is pinned or signed is decided in dsm/hooks/processes/programs.rs.
  */
+#include <crypto/hash_info.h>
 #include <crypto/sha2.h>
 #include <linux/binfmts.h>
 #include <linux/file.h>
