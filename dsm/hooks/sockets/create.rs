@@ -93,7 +93,9 @@ pub(crate) fn on_other(
 ) -> Verdict {
     let [family, kind, protocol] = sock.arguments();
     let interface = Interface::of_socket(family, kind, protocol);
-    if let Some(interface) = interface.filter(|_| !sock.is_kernels()) {
+    // A process that has asked the module to move it into a zone must still get the answer.
+    let is_answer = hook == "socket_recvmsg" && interface == Some(Interface::NetlinkGeneric);
+    if let Some(interface) = interface.filter(|_| !is_answer && !sock.is_kernels()) {
         interfaces::open(interface, hook)?;
     }
     match is_unmediated {

@@ -84,6 +84,7 @@ fn each_item_is_opened_and_closed_alone() {
                 "autoload netlink_sock_diag netlink_netfilter netlink_xfrm netlink_generic"
             }
             "sys_admin" => "set_time user_namespaces autoload",
+            "label" => "netlink_generic",
             "trace_kernel" => "perf_events",
             "create_unmediated" => "af_packet",
             _ => "",

@@ -25,6 +25,7 @@ pub enum Standing {
 
 const NET_ADMIN: u16 = SystemPermission::NetAdmin.bit();
 const SYS_ADMIN: u16 = SystemPermission::SysAdmin.bit();
+const LABEL: u16 = SystemPermission::Label.bit();
 const TRACE_KERNEL: u16 = SystemPermission::TraceKernel.bit();
 
 macro_rules! interfaces {
@@ -78,7 +79,7 @@ interfaces! {
     NetlinkSockDiag, "netlink_sock_diag", With(NET_ADMIN), "the list of all zones' sockets";
     NetlinkNetfilter, "netlink_netfilter", With(NET_ADMIN), "nftables, ipset and connection tracking";
     NetlinkXfrm, "netlink_xfrm", With(NET_ADMIN), "the configuration of IPsec";
-    NetlinkGeneric, "netlink_generic", With(NET_ADMIN), "generic netlink, the way into dozens of subsystems such as ethtool and IPVS";
+    NetlinkGeneric, "netlink_generic", With(NET_ADMIN | LABEL), "generic netlink, the way into dozens of subsystems such as ethtool and IPVS";
     NetlinkRdma, "netlink_rdma", Closed, "the configuration of RDMA";
     NetlinkOther, "netlink_other", Closed, "all netlink protocols that have no name here";
     Alg, "af_alg", Closed, "the kernel's ciphers and hashes";
@@ -274,6 +275,7 @@ const PROBES: &[(Interface, &str)] = &[
     // OpenSSL tries it on every connection.
     (Interface::TcpUlp, ""),
     (Interface::NetlinkSockDiag, "ss"),
+    (Interface::NetlinkGeneric, "dsictl"),
 ];
 
 /// Whether the kernel loads this module on behalf of an interface that has been checked already: a socket's family or

@@ -133,6 +133,8 @@ fn io_uring(cluster: &mut Cluster) -> TestResult {
     let ring = "systemd-run --unit ring --wait --pipe --quiet -p User=nobody /usr/local/bin/opener ring:open=io_uring";
     enforce(node, "")?;
     run(node, ring)?.says("ring EPERM")?;
+    let moved = "dsictl run --scid 10 -- /usr/local/bin/opener ring:open=io_uring";
+    run(node, moved)?.says("ring EPERM")?;
     write(node, "permissive", "")?;
     apply(node, POLICY)?;
     run(node, ring)?.says("ring done")?;
