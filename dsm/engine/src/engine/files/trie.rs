@@ -77,17 +77,20 @@ impl<T: Copy + Send + Sync, M: Memory> Trie<T, M> {
     pub(super) fn children(&self, parent: u32, word: u64) -> impl Iterator<Item = (u32, &T)> {
         let slots = &*self.slots;
         let mut next = Self::home(parent, word);
-        core::iter::from_fn(move || loop {
-            let at = next & slots.len().wrapping_sub(1);
-            let slot = slots.get(at)?;
-            next = at.wrapping_add(1);
-            if slot.word == word && slot.parent == parent {
-                return Some((at as u32, &slot.value));
-            }
-            if slot.parent == VACANT {
-                return None;
-            }
-        })
+        core::iter::from_fn(
+            #[inline(always)]
+            move || loop {
+                let at = next & slots.len().wrapping_sub(1);
+                let slot = slots.get(at)?;
+                next = at.wrapping_add(1);
+                if slot.word == word && slot.parent == parent {
+                    return Some((at as u32, &slot.value));
+                }
+                if slot.parent == VACANT {
+                    return None;
+                }
+            },
+        )
     }
 
     /// Adds a child, even if the word already leads to one.
