@@ -304,12 +304,7 @@ impl Compiled {
         if access.deed == Operation::Connection && asked.is_at_metadata_addresses() {
             cuts.push(Claim::cut(REMOTE_PORT, Set::one(DNS_PORT.into())));
         }
-        // Some permissions bring interfaces with them.
-        if let Operation::Interface(_) = access.deed {
-            let system = self.claims.between(Family::System, source, ScId::KERNEL);
-            let sockets = self.claims.between(Family::Socket, source, source);
-            cuts.extend(system.chain(sockets).cloned());
-        }
+        cuts.extend(self.permission_cuts(&access));
         let cuts = cuts.iter().map(|claim| (0, claim));
         let held: Vec<Held<'_>> = claims.into_iter().chain(cuts).collect();
         let mut parts = Parts::new(|(), ()| ());

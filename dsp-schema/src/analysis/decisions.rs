@@ -20,7 +20,7 @@ use crate::policy::ProcessFilter;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{Image, SocketLabelEntry, SystemEntry, port_mask};
 use dsi_engine::permission::{ASSOCIATE, ENCRYPT};
-use dsi_engine::{Decision, Interface, Policy, Reason, ScId, SocketPermission, SystemPermission};
+use dsi_engine::{Decision, Interface, Policy, Reason, ScId};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -321,7 +321,11 @@ impl<'p> Comparison<'p> {
             if !access.is_asked() || !is_named(deed.follows().map_or(deed.bits(), |f| f.1)) {
                 continue;
             }
-            let claims = ByPath::of(deed, claims.iter().copied());
+            let cuts = [self.before, self.after].map(|it| it.permission_cuts(&access));
+            let mut claims = ByPath::of(deed, claims.iter().copied());
+            claims
+                .general
+                .extend(cuts.iter().flatten().map(|it| (0, it)));
             let general = self.parts(access, "", &claims.general).into_iter();
             changes.extend(general.map(|part| permission_change(access, part)));
             let mut alike: BTreeMap<([Outcome; 2], Space, Rules), Vec<String>> = BTreeMap::new();
@@ -636,40 +640,6 @@ fn encryption(before: &Compiled, after: &Compiled) -> Vec<Change> {
 }
 
 impl Compiled {
-    /// The sets of zones that have the same interfaces without a rule: by their value of `files`, and by their permissions.
-    fn interface_classes(&self) -> Vec<Set> {
-        let mut by_mode: BTreeMap<_, Ranges> = BTreeMap::new();
-        let modes = self.model.file_modes.iter();
-        let classes = self
-            .model
-            .account_ranges()
-            .map(|it| (it.class(), "accounts"));
-        for (zone, name) in modes
-            .map(|(zone, mode)| (*zone, mode.name()))
-            .chain(classes)
-        {
-            by_mode
-                .entry(name)
-                .or_default()
-                .push((zone.0.into(), zone.0.into()));
-        }
-        let with = |family, bits| {
-            self.claims
-                .of_family(family)
-                .filter(move |it| it.names(bits))
-        };
-        let permitted = with(Family::System, SystemPermission::MASK).chain(with(
-            Family::Socket,
-            SocketPermission::CreateUnmediated.bit(),
-        ));
-        let permitted = permitted.map(|it| it.sources.clone());
-        by_mode
-            .into_values()
-            .map(Set::of)
-            .chain(permitted)
-            .collect()
-    }
-
     /// The zones for which a rule requires the tunnel, each with that rule.
     fn encrypted_zones(&self) -> BTreeMap<ScId, u32> {
         if !self.meta.encrypts() {

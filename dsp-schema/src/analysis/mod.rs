@@ -23,6 +23,7 @@ mod grant;
 mod hosts;
 pub mod identities;
 mod insert;
+mod interfaces;
 mod lockout;
 mod nodes;
 mod operation;

@@ -16,7 +16,9 @@ pub(super) type Held<'c> = (usize, &'c Claim);
 /// Whether two policies grant and deny the same of these bits, by whatever rules, in the dimensions from `dimension` on.
 pub(super) fn agree(mask: u16, claims: &[Held<'_>], dimension: usize) -> bool {
     let of = |policy: usize| {
-        let held = claims.iter().filter(|(held, _)| *held == policy);
+        let held = claims
+            .iter()
+            .filter(|(held, claim)| *held == policy && claim.names(mask));
         held.map(|(_, claim)| {
             let bits = [claim.allow, claim.deny].map(|bits| bits & mask);
             (bits, claim.staged, &claim.sides[dimension..])

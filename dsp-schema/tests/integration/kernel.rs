@@ -191,6 +191,24 @@ fn a_comparison_lists_only_what_changes() {
 }
 
 #[test]
+fn a_comparison_knows_where_a_permission_includes_the_interface() {
+    let on_one_node = r#"<allow from="web" kernel="net_admin" from_nodes="1"/>"#;
+    let everywhere = r#"<allow from="web" kernel="netlink_xfrm"/>"#;
+    let after = compiled(&format!("{on_one_node}{everywhere}"));
+    let changes = PolicyDifference::between(&compiled(on_one_node), &after).decisions();
+    let [change] = &changes[..] else {
+        panic!("{changes:?}");
+    };
+    let ChangeKind::Permission { space, .. } = &change.what else {
+        panic!("{change:?}");
+    };
+    assert_eq!(
+        [1, 2].map(|it| space.source_nodes().contains(it)),
+        [false, true]
+    );
+}
+
+#[test]
 fn proposals_use_the_short_form() {
     let (source, policy) = (with(""), compiled(""));
     for (question, item) in [
