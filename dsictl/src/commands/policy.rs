@@ -114,7 +114,7 @@ pub enum PolicyCommand {
     /// not a node is written outside, outside:192.0.2.7 or outside:192.0.2.0/24.
     ///
     /// PERMISSION is a permission of the policy language. If several classes have it, name the class (network:send), or
-    /// get an answer for each. System permissions take no OBJECT.
+    /// get an answer for each. System permissions and kernel interfaces take no OBJECT.
     ///
     /// There are four more queries. `execute` checks the transition of SUBJECT when it executes a binary labelled
     /// OBJECT. `host` checks whether node SUBJECT may send as zone OBJECT. `reply` checks whether SUBJECT may reply to
