@@ -17,6 +17,9 @@ use crate::sys::task::{self, CredRef};
 /// Decides whether the running process may use an interface.
 #[inline(never)]
 pub(crate) fn open(interface: Interface, hook: &'static str) -> Verdict {
+    if policy::with(|policy, _| policy.is_none_or(|it| it.is_open_to_all(interface))) {
+        return Ok(());
+    }
     let zone = ptrmap::read(tasks::current);
     check(zone, interface, false, hook, Object::None)
 }

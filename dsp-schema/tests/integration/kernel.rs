@@ -96,6 +96,24 @@ fn each_item_is_opened_and_closed_alone() {
 }
 
 #[test]
+fn an_interface_is_open_to_all_only_while_no_rule_names_it() {
+    let open = |policy: &Compiled| {
+        let all = Interface::ALL.iter().copied();
+        Vec::from_iter(all.filter(|it| policy.policy().is_open_to_all(*it)))
+    };
+    let ordinary = open(&compiled(""));
+    assert_eq!(ordinary.len(), 7);
+    for interface in &ordinary {
+        let name = interface.name();
+        let policy = compiled(&format!(
+            r#"<deny from="db" kernel="{name}" stage="audit"/>"#
+        ));
+        let others = ordinary.iter().copied().filter(|it| it != interface);
+        assert_eq!(open(&policy), Vec::from_iter(others));
+    }
+}
+
+#[test]
 fn conditions_and_nodes_apply() {
     let policy = compiled(
         r#"<allow from="web" kernel="io_uring net_admin" from_nodes="1"/>

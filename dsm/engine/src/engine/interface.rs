@@ -97,6 +97,9 @@ interfaces! {
     OtherFamily, "af_other", Unlabelled, "all socket families that have no name here, whose traffic is not checked";
 }
 
+// A policy notes the interfaces that its rules name in one word.
+const _: () = assert!(Interface::ALL.len() <= 64);
+
 impl Interface {
     /// The number of pages that interfaces take. The first is page 1, because page 0 has the system permissions.
     pub const PAGES: u16 = Self::ALL.len().div_ceil(16) as u16;

@@ -49,6 +49,8 @@ pub struct PolicyMeta {
     pub(in super::super) accounts: Accounts,
     /// Where the ports that accounts may not bind are in the image.
     pub(in super::super) reserved_ports: Text,
+    /// The interfaces that some rule names: sixteen bits for each page, in their order.
+    pub(in super::super) interfaces: u64,
     /// Whether a permission between two zones has node limits.
     pub(in super::super) limited_networks: bool,
     pub(in super::super) format: u8,
@@ -104,6 +106,7 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     resolvers: Text { offset: 0, len: 0 },
     accounts: Accounts::NONE,
     reserved_ports: Text { offset: 0, len: 0 },
+    interfaces: 0,
     limited_networks: false,
     format: 3,
     requests: false,

@@ -20,7 +20,18 @@ impl Policy<'_> {
         self.interface_unless_implied(zone, node, interface, false)
     }
 
-    /// The same. With `is_implied`, only a deny refuses it.
+    /// Whether an interface is open to every zone, because it needs no grant and no rule names it. This needs no look-up.
+    #[inline]
+    pub fn is_open_to_all(&self, interface: Interface) -> bool {
+        let is_named = self.meta.interfaces.wrapping_shr(interface as u32) & 1 != 0;
+        !is_named
+            && matches!(
+                interface.standing(),
+                Standing::Ordinary | Standing::IpProtocol
+            )
+    }
+
+    /// As [`Self::interface`]. With `is_implied`, only a deny refuses it.
     pub fn interface_unless_implied(
         &self,
         zone: ScId,

@@ -121,7 +121,9 @@ impl Summary {
 
     fn add_systems(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
         each(bytes, &meta.systems, |at, e: SystemEntry| {
-            if e.page != 0 {
+            if let Some(page) = e.page.checked_sub(1) {
+                let shift = u32::from(page).wrapping_mul(16);
+                self.meta.interfaces |= u64::from(e.allow | e.deny).wrapping_shl(shift);
                 let expected = "interfaces only in version 12";
                 return check(
                     meta.format >= 12,
