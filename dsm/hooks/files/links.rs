@@ -20,7 +20,7 @@ use crate::engine::{machine, ScId};
 use crate::hooks::{Refused, Verdict};
 use crate::state::files::{self, lookup};
 use crate::state::followed::{self, Lookup};
-use crate::state::launch;
+use crate::state::{launch, policy};
 use crate::sys::files::{self as sys, acting, Acting, Dentry, Heap, Pinned, Room};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
@@ -289,7 +289,7 @@ fn is_harmless(check: &Check<'_>, (link, target): (Dentry<'_>, &[u8]), exposure:
     }
     check
         .locate(link, &mut Room::new())
-        .is_some_and(|at| leads_within(&at, exposure.writers, target))
+        .is_some_and(|at| leads_within(&at, (exposure.writers, policy::moment()), target))
         || (exposure.writers.is_empty()
             && levels_up(target).is_some_and(|up| planted::volume_owner(check, link, up).is_some()))
 }

@@ -44,6 +44,7 @@ pub const SUITE: Suite = Suite {
         "open-right-after-a-mount-denied-other-file-ok-without-waiting" => mounting::at_once,
         "link-of-a-zone-on-a-listed-path-denied-of-root-ok" => names::listed_links,
         "planted-link-denied-link-within-its-paths-ok" => names::planted,
+        "link-of-a-release-out-of-its-paths-denied-to-shared-data-ok" => names::releases,
         "link-that-a-zone-made-or-borrows-denied-that-of-root-ok" => backup::links,
         "copied-set-id-program-and-device-denied-copying-ok" => backup::set_id_and_devices,
         "set-id-program-in-a-deep-directory-denied-plain-ok" => backup::deep_directory,

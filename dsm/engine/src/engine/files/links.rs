@@ -24,10 +24,14 @@ pub fn levels_up(target: &[u8]) -> Option<usize> {
     Some(up)
 }
 
-/// Whether the target of a link is a place that the link's `writers` may change anyway, so that following it
+/// Whether the target of a link is a place that the link's `writers` may change `now` anyway, so that following it
 /// lends them nothing. Without writers, as in a shared place, it must be below the link's directory.
 #[inline(never)] // The paths take room on the stack.
-pub fn leads_within<M: Memory>(link: &Position<'_, M>, writers: Writers, target: &[u8]) -> bool {
+pub fn leads_within<M: Memory>(
+    link: &Position<'_, M>,
+    (writers, now): (Writers, Moment),
+    target: &[u8],
+) -> bool {
     let Some((up, names)) = split_target(target) else {
         return false;
     };
@@ -37,14 +41,14 @@ pub fn leads_within<M: Memory>(link: &Position<'_, M>, writers: Writers, target:
     }
     if is_absolute {
         let target = canonical(target);
-        return may_change(link, writers, &link.tree.locate(target));
+        return may_change(link, (writers, now), &link.tree.locate(target));
     }
     let mut words = Words::copy(link.words());
     if (0..=up).any(|_| words.pop().is_none()) {
         return false;
     }
     names.for_each(|name| words.append(name));
-    may_change(link, writers, &link.beside(words.as_slice()))
+    may_change(link, (writers, now), &link.beside(words.as_slice()))
 }
 
 /// Whether the target of a link lies in the directory that is `levels` above the link, where 1 is the link's own.
@@ -64,12 +68,17 @@ pub fn stays_below<M: Memory>(link: &Position<'_, M>, levels: usize, target: &[u
 
 /// Several writers are not told apart, so their link must stay within its listed path.
 #[inline(never)] // Each caller's path takes room on the stack.
-fn may_change<M: Memory>(link: &Position<'_, M>, writers: Writers, target: &impl Location) -> bool {
+fn may_change<M: Memory>(
+    link: &Position<'_, M>,
+    (writers, now): (Writers, Moment),
+    target: &impl Location,
+) -> bool {
     let tree = link.tree;
     let Some(zone) = writers.only() else {
         return tree.innermost(link).0 == tree.innermost(target).0 && !has_ssh(target.words());
     };
-    let request = Request::new(zone, Access::Write, Moment::FIRST);
-    let result = tree.decide(&request, target, &NewFile);
-    tree.writers(target) == writers && result.decision.is_by_right()
+    let request = Request::new(zone, Access::Write, now);
+    let decision = tree.decide(&request, target, &NewFile).decision;
+    // In a shared place, the zone may create a file without a rule, but the file there may be another's.
+    decision.is_by_right() && decision.rule != 0
 }

@@ -5,8 +5,12 @@ use super::{confined, permits, places, store, tree, DB, WEB};
 use dsi_engine::files::{
     leads_within, records, Component, Note, PathBuf, Resolver, Tree, Words, SCRATCH,
 };
-use dsi_engine::Heap;
+use dsi_engine::{Heap, Moment};
 
+const NOW: Moment = Moment {
+    time: 1_800_000_000,
+    ..Moment::FIRST
+};
 const ROOT: &str = "1 1 0:1 / / rw - ext4 /dev/sda1 rw\n";
 
 /// The records of a path on a machine that has these links, and directories everywhere else.
@@ -135,9 +139,32 @@ fn a_planted_link_may_lead_only_to_its_zones_own_paths() {
         let words = Words::of(link.as_bytes());
         let at = places.at(&tree, 1, words.as_slice());
         for target in within.iter().chain(without) {
-            let found = leads_within(&at, tree.writers(&at), target.as_bytes());
+            let found = leads_within(&at, (tree.writers(&at), NOW), target.as_bytes());
             assert_eq!(found, within.contains(target), "{link} -> {target}");
         }
+    }
+}
+
+#[test]
+fn a_deployments_link_may_lead_where_another_zone_writes_too() {
+    let tree = tree(&confined(
+        "write=\"/srv/app\"/><files write=\"/srv/db\" until=\"2020-01-01T00:00:00Z\"",
+        "write=\"/srv/app/shared/var /srv/db\" private=\"/srv/app/shared/keys\"",
+    ));
+    let (places, words) = (
+        places(&tree, ROOT, b""),
+        Words::of(b"/srv/app/releases/1/var"),
+    );
+    let at = places.at(&tree, 1, words.as_slice());
+    for (target, expected) in [
+        ("../../shared/var", true),
+        ("/srv/app/shared/var/log", true),
+        ("../../shared/keys", false),
+        ("/srv/db", false),
+        ("/tmp/a", false),
+    ] {
+        let found = leads_within(&at, (tree.writers(&at), NOW), target.as_bytes());
+        assert_eq!(found, expected, "{target}");
     }
 }
 

@@ -260,3 +260,25 @@ pub fn planted(cluster: &mut Cluster) -> TestResult {
     install_policy(cluster, super::OPEN, ZONES)?;
     attempt(node, DEFAULT, "ok: cat log/sub/up")
 }
+
+/// One zone deploys releases with links to a directory that another zone writes too.
+pub fn releases(cluster: &mut Cluster) -> TestResult {
+    let node = confine(cluster)?;
+    let zones = zones_with(DB, r#"<files write="/srv/log/shared/var"/>"#);
+    install_policy(cluster, CONFINED, &zones)?;
+    attempt(
+        node,
+        WEB,
+        "
+        ok: mkdir -p log/shared/var log/releases/1 && ln -s ../../shared/var log/releases/1/var
+        ok: ln -s releases/1 log/current && ln -s ../../../lib/db log/releases/1/db",
+    )?;
+    attempt(node, DB, "ok: echo x >log/shared/var/state")?;
+    attempt(
+        node,
+        DEFAULT,
+        "
+        ok: cat log/current/var/state
+        denied: ls log/current/db/",
+    )
+}
