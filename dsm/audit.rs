@@ -9,7 +9,7 @@ mod event;
 
 use crate::counters::{self, Event};
 use crate::engine::unix::MAX_SOCKET_PATH;
-use crate::engine::{instance, AuditClass, Peer, Phase, Reason, ScId};
+use crate::engine::{instance, AuditClass, Peer, Phase, Reason, ScId, Told};
 use crate::state::{nodes, policy};
 use crate::sys::audit::{self as sys, By, Channel, Origin};
 pub(crate) use crate::sys::audit::{current, Comm, Denial};
@@ -17,7 +17,7 @@ use crate::sys::handover::{kind, Record, Sink};
 use crate::sys::prf;
 use crate::text::Text;
 use core::fmt;
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
@@ -68,10 +68,13 @@ pub(crate) fn import(record: &Record<'_>) {
     sys::hold(Channel::Event, events);
 }
 
-/// Logs and sends a denial, within the limits. One that they suppress writes only per-CPU counters. Softirq and process context.
+/// Logs and sends a denial, within the limits. A repeat that they suppress writes only per-CPU
+/// counters. Softirq and process context.
 pub(crate) fn denial(denial: &Denial<'_>) {
     let source = proven(denial.reason, denial.source);
-    let (is_logged, is_sent) = sys::admit(origin(source), kind(denial, source), denial.heard);
+    let kind = kind(denial, source);
+    let is_first = denial.heard && is_first(denial, source, kind);
+    let (is_logged, is_sent) = sys::admit(origin(source), kind, denial.heard, is_first);
     if !is_logged {
         counters::add(Event::LineHeld);
     }
@@ -121,9 +124,10 @@ pub(crate) fn withhold() {
     counters::add(Event::EventHeld);
 }
 
-/// The time, in seconds. Any context but NMI.
-pub(crate) fn seconds() -> u64 {
-    sys::now() / 1_000_000_000
+/// A number that changes every ten minutes and with the policy. A denial counts as a repeat only
+/// within one period. Any context but NMI.
+pub(crate) fn period() -> u16 {
+    ((sys::now() / 600_000_000_000) << 8 | policy::epoch() & 0xFF) as u16
 }
 
 /// Tells that another policy is in force. Process context.
@@ -173,6 +177,23 @@ fn kind(denial: &Denial<'_>, source: Peer) -> u32 {
         kind = (kind ^ part).wrapping_mul(0x0100_0193).rotate_left(13);
     }
     kind
+}
+
+/// Whether a denial is the first of its access in this period. Accesses of one kind differ in the
+/// server's port, the path, and the address outside that a zone sends to: each needs its own rule.
+fn is_first(denial: &Denial<'_>, source: Peer, kind: u32) -> bool {
+    const FIRST_EPHEMERAL: u16 = 32768;
+    static SEEN: Told<4096> = Told::new();
+    let is_reply = (1..FIRST_EPHEMERAL).contains(&denial.sport) && denial.dport >= FIRST_EPHEMERAL;
+    let port = if is_reply { denial.sport } else { denial.dport };
+    let address = match denial.daddr {
+        _ if denial.target.scid != ScId::OUTSIDE || is_reply => 0,
+        IpAddr::V4(it) => instance::Name::whole(&it.octets()).hash(),
+        IpAddr::V6(it) => instance::Name::whole(&it.octets()).hash(),
+    };
+    let access = instance::Name::whole(denial.path).hash() ^ address.rotate_left(1);
+    let what = (access >> 32) as u32 ^ access as u32 ^ kind ^ u32::from(port);
+    SEEN.is_first(source.scid, what, period())
 }
 
 /// A hash of the directory of a denied file, so that one busy directory does not hide the others.

@@ -190,9 +190,6 @@ fn report_denial(decision: Decision, context: &AuditContext<'_>, may_notify: boo
     });
 }
 
-/// Seconds after which a repeated denial is logged again.
-const PERIOD: u64 = 600;
-
 /// Turns off logging for a denial that was already logged recently, but still counts the denial.
 /// This is for denials that harmless programs cause all the time. After a policy change, each
 /// denial is logged again.
@@ -203,8 +200,7 @@ fn suppress_repeats<const SLOTS: usize>(
     (subject, what): (ScId, u32),
 ) -> Decision {
     if decision.audit {
-        let period = (audit::seconds() / PERIOD) << 8 | policy::epoch() & 0xFF;
-        if !reported.is_due(subject, what, task::system_call(), period as u16) {
+        if !reported.is_due(subject, what, task::system_call(), audit::period()) {
             decision.audit = false;
             counters::add_refusal(decision.reason, !decision.permit);
             audit::withhold();

@@ -87,16 +87,17 @@ pub(crate) fn init() {
 }
 
 /// Whether one more denial of this kind, from there, is logged, and whether it is sent. It
-/// [holds](hold) the denial for each channel that suppresses it.
+/// [holds](hold) the denial for each channel that suppresses it. The first denial of an access has
+/// a further budget of events.
 #[inline(always)]
-pub(crate) fn admit(origin: Origin, kind: u32, may_send: bool) -> (bool, bool) {
+pub(crate) fn admit(origin: Origin, kind: u32, may_send: bool, is_first: bool) -> (bool, bool) {
     let (origin, scid) = match origin {
         Origin::Own(scid) => (bindings::DSM_AUDIT_OWN, scid.0),
         Origin::Strangers => (u32::MAX, 0),
         Origin::Node(snid) => (snid.get(), 0),
     };
     // SAFETY: any context but NMI.
-    let outcome = unsafe { bindings::dsm_audit_admit(origin, scid, kind, may_send) };
+    let outcome = unsafe { bindings::dsm_audit_admit(origin, scid, kind, may_send, is_first) };
     let has = |flag: u32| outcome & flag != 0;
     (
         has(bindings::DSM_AUDIT_IS_LOGGED),

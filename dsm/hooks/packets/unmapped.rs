@@ -12,7 +12,6 @@ use crate::engine::network::{self, is_link_local};
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::protocols::SCTP;
 use crate::engine::{Decision, Flow, Peer, Policy, Reason, Remote};
-use crate::hooks::PERIOD;
 use crate::state::networks::{self, Kind};
 use crate::state::{nodes, policy, sockets};
 use crate::sys::packet::{Incoming, Packet};
@@ -28,11 +27,11 @@ use kernel::prelude::*;
 static LOGGED: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Counts a packet with an address that is not registered for any node, and logs at most one such
-/// packet every ten minutes.
+/// packet in each [period](audit::period).
 #[cold]
 fn log_unmapped(address: IpAddr, peer: IpAddr) {
     counters::add(Event::Unmapped);
-    let period = audit::seconds() / PERIOD;
+    let period = u64::from(audit::period());
     if LOGGED.load(Ordering::Relaxed) != period && LOGGED.swap(period, Ordering::Relaxed) != period
     {
         pr_notice!(

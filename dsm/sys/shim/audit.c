@@ -47,6 +47,8 @@ struct channel {
 };
 
 static struct channel channels[2];
+/* More events, only for the first denial of each access. Repeats take nothing from these budgets. */
+static struct channel firsts;
 /* The denials that each channel has left out. Unlike the module's counters, these include failed sends, and are not inherited. */
 static DEFINE_PER_CPU(u64[2], held);
 
@@ -73,6 +75,7 @@ void dsm_audit_init(void)
 {
 	channel_init(&channels[DSM_AUDIT_LOG], 5 * HZ, clamp(dsm_param_log_lines, 10U, 1000000U));
 	channel_init(&channels[DSM_AUDIT_EVENT], HZ, 1000);
+	channel_init(&firsts, HZ, 1000);
 }
 
 static struct budget *budget_of(struct channel *c, u32 origin, u32 scid)
@@ -117,7 +120,7 @@ static noinline bool admit(struct channel *c, u32 origin, u32 scid, u32 slot)
  * What becomes of one more denial of this kind, from there. One that a budget suppresses takes nothing from the others, so
  * a flood leaves them to other denials, and writes no shared cache line. Any context but NMI.
  */
-u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_send)
+u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_send, bool is_first)
 {
 	struct channel *log = &channels[DSM_AUDIT_LOG], *events = &channels[DSM_AUDIT_EVENT];
 	const u32 slot = hash_32(kind, KINDS_BITS);
@@ -127,7 +130,8 @@ u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_send)
 		outcome = DSM_AUDIT_IS_LOGGED;
 	else
 		this_cpu_inc(held[DSM_AUDIT_LOG]);
-	if (may_send && !is_spent(&events->kind[slot]) && admit(events, origin, scid, slot))
+	if (may_send && ((!is_spent(&events->kind[slot]) && admit(events, origin, scid, slot)) ||
+			 (is_first && !is_spent(&firsts.kind[slot]) && admit(&firsts, origin, scid, slot))))
 		outcome |= DSM_AUDIT_IS_SENT;
 	else
 		this_cpu_inc(held[DSM_AUDIT_EVENT]);

@@ -38,6 +38,12 @@ impl<const SLOTS: usize> Told<SLOTS> {
             None => true,
         }
     }
+
+    /// Whether this is the first such denial of the period. Each kind takes two places, so that two busy kinds which
+    /// keep replacing each other in one place are still known as repeats.
+    pub fn is_first(&self, subject: ScId, what: u32, period: u16) -> bool {
+        self.is_due(subject, what, 0, period) & self.is_due(subject, what, 1, period)
+    }
 }
 
 impl<const SLOTS: usize> Default for Told<SLOTS> {

@@ -192,3 +192,15 @@ mod told {
         }
     }
 }
+
+#[test]
+fn busy_denials_are_repeats_and_a_rare_one_among_them_is_a_first() {
+    let told = dsi_engine::Told::<4096>::new();
+    let firsts = |kinds: std::ops::Range<u32>| {
+        let is_first = |kind: &u32| told.is_first(dsi_engine::ScId(10), kind * 7919, 1);
+        kinds.filter(is_first).count()
+    };
+    assert_eq!(firsts(0..100), 100);
+    assert_eq!(firsts(0..100), 0);
+    assert_eq!(firsts(100..105), 5);
+}
