@@ -3,7 +3,8 @@
     <files own="/home /srv/www /run/user /run/php /var/spool/cron/crontabs" execute="/home"
            read="/run/systemd/users" write="/var/spool/postfix/maildrop"/>
   </accounts>
-  <zone name="web" ScID="10"><workload unit="nginx.service"/><files private="/var/lib/nginx" write="/run/nginx.pid /var/log/nginx" read="/srv/www"/></zone>
+  <zone name="web" ScID="10"><workload unit="nginx.service"/><files private="/var/lib/nginx" write="/run/nginx.pid /var/log/nginx" read="/srv/www"
+    accept="foreign-data: it serves their sites"/></zone>
   <zone name="db" ScID="20"><workload unit="mariadb.service"/><files private="/var/lib/mysql" write="/run/mysqld /var/log/mysql" read="/etc/mysql"/></zone>
   <allow id="system" from="default" to="default outside"/>
   <allow id="logins" from="outside" to="default" tcp="22" udp="68 546"/>

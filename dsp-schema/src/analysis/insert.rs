@@ -72,6 +72,13 @@ pub struct FileAddition {
     executed: BTreeSet<FilePath>,
     /// The `comment` attribute of that rule.
     pub comment: Option<String>,
+    /// Whether that rule is added as an XML comment, so that it has no effect.
+    pub is_commented: bool,
+}
+
+/// A rule as an XML comment, which cannot hold two hyphens in a row. Without the comment's marks, it is the rule again.
+pub fn commented(rule: &str) -> String {
+    format!("<!-- {} -->", rule.replace("--", "-&#45;"))
 }
 
 impl FileAddition {
@@ -174,7 +181,11 @@ pub fn with_files(text: &str, additions: &[FileAddition]) -> Option<String> {
         }
         let (prefix, range) = (prefix(text, zone)?, zone.range());
         let rules = own().filter(|it| it.has_paths());
-        let rules: Vec<String> = rules.map(|it| it.xml(prefix)).collect();
+        let text_of = |it: &FileAddition| match it.is_commented {
+            true => commented(&it.xml(prefix)),
+            false => it.xml(prefix),
+        };
+        let rules: Vec<String> = rules.map(text_of).collect();
         // A zone stays on its one line, unless a comment would make that too long.
         let is_short = !text[range.clone()].contains('\n') && own().all(|it| it.comment.is_none());
         match text[range.clone()].rfind("</") {

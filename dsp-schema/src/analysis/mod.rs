@@ -55,7 +55,7 @@ pub use files::{
 };
 pub use grant::{Grant, Obstacle};
 pub use hosts::HostChange;
-pub use insert::{Addition, FileAddition, with_files, with_rules, zone_names};
+pub use insert::{Addition, FileAddition, commented, with_files, with_rules, zone_names};
 pub use lockout::{CutOff, Service, cut_off};
 pub use nodes::node_classes;
 pub use operation::{AccessRequest, Operation, Outcome};

@@ -2,7 +2,7 @@
 //! Checks of file rules against each other and against what is delegated, and the warnings about them.
 
 use crate::diagnostics::{Collector, Diagnostics, Problem, Report};
-use crate::policy::{Body, FilePath, ListedPath, Policy, Rule};
+use crate::policy::{FilePath, ListedPath, Policy, Rule};
 use dsi_engine::ScId;
 use dsi_engine::files::{AREAS, Area, is_within};
 use dsi_engine::image::{FileEntry, FileRole};
@@ -182,37 +182,8 @@ fn separators(policy: &Policy, accepted: Option<&Policy>, found: &mut Collector)
     }
 }
 
-/// Warns of paths that lead out of a zone, and once of the zones that nobody has confined.
+/// Warns of paths that look like several, and of what strict zones may run.
 pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
     separators(policy, None, found);
     super::strict::warnings(policy, found);
-    let names = policy.names();
-    let of_users = policy.rules.iter().filter_map(|rule| match &rule.body {
-        Body::Workload { zone, selector, .. } if selector.selects_a_user() => Some(*zone),
-        _ => None,
-    });
-    let of_users: HashSet<ScId> = of_users.collect();
-    for (
-        _,
-        zone,
-        ListedPath {
-            role, path, span, ..
-        },
-    ) in policy.paths()
-    {
-        // Logins enter the zone of their user, so only that zone runs what lies in its home.
-        let is_home = *role == FileRole::Private
-            && path.parent().is_some_and(|it| it.as_bytes() == b"/home")
-            && of_users.contains(&zone);
-        if let Some(reason) = path.hazard(*role).filter(|_| !is_home) {
-            let verb = if role.grants_write() { "write" } else { "read" };
-            let message = format!(
-                "{} may {verb} {path}, which is a way out: {reason}",
-                names.spell_context(zone.0)
-            );
-            let help =
-                "list only the files that the service needs, or trust this zone as you trust root";
-            found.push(Problem::new("way-out", message, help).at(span.clone()));
-        }
-    }
 }

@@ -70,7 +70,7 @@ fn public_suffixes(rule: &Rule, access: &Access, found: &mut Collector) {
             let suffix = psl::suffix(name.as_bytes());
             suffix.is_some_and(|it| it.is_known() && it.as_bytes() == name.as_bytes())
         };
-        if is_public(name) || is_public(&format!("a.{name}")) {
+        if (is_public(name) || is_public(&format!("a.{name}"))) && !rule.accepts("public-suffix") {
             let message = format!(
                 "anyone can get a name under {name}, so *.{name} lets data leave to anyone"
             );

@@ -7,6 +7,7 @@ mod consent;
 mod containers;
 mod delegation;
 pub(crate) mod files;
+mod hazards;
 pub(crate) mod hosts;
 mod nodes;
 mod policy;

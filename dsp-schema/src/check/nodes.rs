@@ -63,7 +63,11 @@ pub(super) fn node_ports(policy: &Policy, found: &mut Collector) {
         return;
     }
     let names = policy.names();
-    for rule in &policy.rules {
+    for rule in policy
+        .rules
+        .iter()
+        .filter(|it| !it.accepts("stops-node-ports"))
+    {
         let ends = match &rule.body {
             Body::Access(it) if it.traffic.is_all() || !it.traffic.services().is_empty() => {
                 let zones = it.from.zones.as_ref().zip(it.to.zones.as_ref());

@@ -28,17 +28,19 @@ pub(super) fn errors(policy: &Policy, faults: &mut Collector) {
 
 /// Warns of the rules with which a strict zone can run more than its author may think.
 pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
-    for (.., ListedPath { path, span, .. }) in policy.program_paths() {
-        if has_interpreter(path) {
+    for (rule, _, ListedPath { path, span, .. }) in policy.program_paths() {
+        if has_interpreter(path) && !rule.accepts("interpreter") {
             let message = format!(
                 "{path} is or holds an interpreter, which runs any script that the zone can read"
             );
-            let help = "remove it, unless the service needs it";
+            let help = "remove it; if the service needs it, add accept=\"interpreter: REASON\"";
             found.push(Problem::new("interpreter", message, help).at(span.clone()));
         }
     }
-    let executed = policy.paths().filter(|(_, zone, it)| {
-        it.role == FileRole::Execute && policy.file_mode_of(*zone).is_strict()
+    let executed = policy.paths().filter(|(rule, zone, it)| {
+        it.role == FileRole::Execute
+            && policy.file_mode_of(*zone).is_strict()
+            && !rule.accepts("execute-writable")
     });
     let executed: Vec<_> = executed.collect();
     if executed.is_empty() {
@@ -69,7 +71,7 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
             names.spell_context(by.0)
         );
         let help = "whoever takes over the writer can run any program in this zone; if you can, install the programs \
-                    from default, and list them under read";
+                    from default, and list them under read; otherwise add accept=\"execute-writable: REASON\"";
         let report = Problem::new("execute-writable", message, help).at(span.clone());
         found.push(match writer {
             Some((_, listed)) => report.with(listed.span.clone(), "the writable path"),

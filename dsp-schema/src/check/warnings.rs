@@ -50,6 +50,7 @@ fn all_warnings(
 ) -> Option<Diagnostics> {
     let sides = Sides::of(policy);
     super::files::warnings(policy, &mut found);
+    super::hazards::warnings(policy, &mut found);
     ended(policy, now, &mut found);
     unused(policy, &mut found);
     unused_sets(&policy.sets, &mut found);
@@ -441,7 +442,11 @@ fn unhosted(policy: &Policy, found: &mut Collector) {
 
 /// Warns of grants in the main document from one part's zones to another's.
 fn across(policy: &Policy, found: &mut Collector) {
-    for rule in policy.rules.iter().filter(|rule| rule.part == 0) {
+    for rule in policy
+        .rules
+        .iter()
+        .filter(|rule| rule.part == 0 && !rule.accepts("across-parts"))
+    {
         let Some([Some(source), Some(target)]) = rule.body.granted_ends() else {
             continue;
         };
@@ -457,7 +462,7 @@ fn across(policy: &Policy, found: &mut Collector) {
             .find(|(a, b)| a != b);
         if let Some((from, to)) = pair {
             let message = format!("the rule lets zones of {from} reach zones of {to}");
-            let help = "ignore this if it is intended; otherwise write a separate rule for each operator's zones";
+            let help = "write a separate rule for each operator's zones, or add accept=\"across-parts: REASON\"";
             found.push(Problem::new("across-parts", message, help).at(rule.span.clone()));
         }
     }

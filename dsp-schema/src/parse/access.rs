@@ -17,6 +17,7 @@ pub(super) const ATTRIBUTES: &[&str] = &[
     "unix",
     "id",
     "comment",
+    "accept",
     "stage",
     "until",
     "phase",

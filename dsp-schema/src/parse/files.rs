@@ -16,7 +16,8 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 const ATTRIBUTES: &[&str] = &[
-    "private", "read", "write", "execute", "own", "id", "comment", "stage", "until", "phase",
+    "private", "read", "write", "execute", "own", "id", "comment", "accept", "stage", "until",
+    "phase",
 ];
 
 impl Reader<'_> {

@@ -17,6 +17,7 @@ const ATTRIBUTES: &[&str] = &[
     "kernel",
     "id",
     "comment",
+    "accept",
     "stage",
     "until",
     "phase",

@@ -7,7 +7,8 @@ use super::reader::Reader;
 use super::sets::Member;
 use super::values::Zone;
 use crate::diagnostics::{Position, Problem};
-use crate::policy::{Body, Class, Ends, Permission, Rule, Zones};
+use crate::policy::{ACCEPTABLE, Body, Class, Ends, Permission, Rule, Zones};
+use crate::text::is_separator;
 use dsi_engine::{
     Condition, NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission,
 };
@@ -25,18 +26,18 @@ const RULES: &[&str] = &[
     "transition",
     "hosting",
 ];
-const RULE_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase"];
+const RULE_ATTRIBUTES: &[&str] = &["id", "comment", "accept", "stage", "until", "phase"];
 /// The attributes of a transition.
 const TRANSITION_ATTRIBUTES: &[&str] = &[
-    "id", "comment", "unit", "cgroup", "user", "stage", "until", "phase",
+    "id", "comment", "accept", "unit", "cgroup", "user", "stage", "until", "phase",
 ];
 const ZONE_ATTRIBUTES: &[&str] = &[
-    "name", "ScID", "nodes", "programs", "id", "comment", "files", "mode",
+    "name", "ScID", "nodes", "programs", "id", "comment", "accept", "files", "mode",
 ];
 const ACCOUNTS_ATTRIBUTES: &[&str] = &[
-    "name", "users", "ScID", "nodes", "programs", "id", "comment", "files", "mode",
+    "name", "users", "ScID", "nodes", "programs", "id", "comment", "accept", "files", "mode",
 ];
-pub(super) const PROGRAM_ATTRIBUTES: &[&str] = &["sha256", "path", "id", "comment"];
+pub(super) const PROGRAM_ATTRIBUTES: &[&str] = &["sha256", "path", "id", "comment", "accept"];
 const WORKLOAD_ATTRIBUTES: &[&str] = &[
     "unit",
     "cgroup",
@@ -48,9 +49,18 @@ const WORKLOAD_ATTRIBUTES: &[&str] = &[
     "k8s_labels",
     "id",
     "comment",
+    "accept",
     "nodes",
 ];
-const NETWORK_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase", "encryption"];
+const NETWORK_ATTRIBUTES: &[&str] = &[
+    "id",
+    "comment",
+    "accept",
+    "stage",
+    "until",
+    "phase",
+    "encryption",
+];
 /// The attributes that only permissions may have.
 const CONDITIONS: &[&str] = &["stage", "until", "phase"];
 
@@ -162,17 +172,47 @@ impl Reader<'_> {
     }
 
     /// A rule with the location and the comment of its element.
-    pub(super) fn located(&self, node: Node<'_, '_>, body: Body) -> Rule {
+    pub(super) fn located(&mut self, node: Node<'_, '_>, body: Body) -> Rule {
         let span = self.tag(node);
         let Position { line, column } = self.source.position(span.start);
         Rule {
             part: self.part,
             comment: node.attribute("comment").map(str::to_owned),
+            accepted: self.accepted(node).unwrap_or(0),
             line,
             column,
             span,
             ..Rule::of(body)
         }
+    }
+
+    /// Reads the attribute `accept`: codes of warnings, a colon, and the reason.
+    fn accepted(&mut self, node: Node<'_, '_>) -> Option<u8> {
+        let value = self.attribute(node, "accept")?;
+        let (codes, reason) = value.text.split_once(':').unwrap_or_default();
+        if codes.trim().is_empty() || reason.trim().is_empty() {
+            let message = "accept needs the warning's code and a reason";
+            let help =
+                "write it like accept=\"way-out: it checks the passwords of system accounts\"";
+            return self.none(Problem::new("bad-accept", message, help), value.span);
+        }
+        let mut bits = 0;
+        for code in codes.split(is_separator).filter(|it| !it.is_empty()) {
+            let word = Value {
+                text: code.to_owned(),
+                span: value.span.clone(),
+            };
+            let code = self.keyword(&word, "warning to accept", &ACCEPTABLE)?;
+            // These warnings are for whoever signs the policy, and not for the part's author.
+            if self.part != 0 && ["foreign-data", "way-out"].contains(&code) {
+                return self.none(
+                    Problem::not_delegated(&format!("accepting {code}")),
+                    word.span,
+                );
+            }
+            bits |= 1 << ACCEPTABLE.iter().position(|it| *it == code)?;
+        }
+        Some(bits)
     }
 
     /// Reads the attribute `id`, which must be unique in its file.

@@ -16,6 +16,18 @@ use dsi_engine::{Condition, Mode, ScId};
 use std::ops::Range;
 use std::sync::Arc;
 
+/// The codes of the warnings that a correct rule can cause, and that its attribute `accept` can therefore name.
+pub const ACCEPTABLE: [&str; 8] = [
+    "across-parts",
+    "execute-writable",
+    "foreign-data",
+    "interpreter",
+    "public-suffix",
+    "selects-nothing",
+    "stops-node-ports",
+    "way-out",
+];
+
 /// A rule and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
@@ -28,6 +40,8 @@ pub struct Rule {
     pub xml_id: Option<String>,
     /// The rule's `comment` attribute.
     pub comment: Option<String>,
+    /// The warnings that its `accept` attribute names, as a bit for each of [`ACCEPTABLE`].
+    pub accepted: u8,
     /// The line of the rule's start tag.
     pub line: usize,
     /// The column of the rule's start tag.
@@ -50,6 +64,7 @@ impl Rule {
             part: 0,
             xml_id: None,
             comment: None,
+            accepted: 0,
             line: 0,
             column: 0,
             span: 0..0,
@@ -57,6 +72,12 @@ impl Rule {
             encrypted: false,
             body,
         }
+    }
+
+    /// Whether the rule's author has acknowledged the warning with this code.
+    pub fn accepts(&self, code: &str) -> bool {
+        let bit = ACCEPTABLE.iter().position(|it| *it == code);
+        bit.is_some_and(|bit| self.accepted >> bit & 1 == 1)
     }
 
     /// Whether the rule is a `<workload>`, an `<allow>` or a `<deny>` that names nodes.

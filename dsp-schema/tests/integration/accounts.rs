@@ -10,7 +10,7 @@ const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
   <accounts name="customers" users="2000-9999" ScID="102000">
     <files own="/home /srv/www /run/user" execute="/home"/>
   </accounts>
-  <zone name="web" ScID="10"><workload unit="nginx.service"/><files read="/srv/www"/></zone>
+  <zone name="web" ScID="10"><workload unit="nginx.service"/><files accept="foreign-data: it serves their sites" read="/srv/www"/></zone>
   <zone name="db" ScID="20"><workload unit="mariadb.service"/><files private="/var/lib/mysql"/></zone>
   <allow from="web" to="customers" unix="/run/php/*"/>
   <allow from="customers" to="db" tcp="3306"/>
@@ -84,11 +84,24 @@ fn a_proposal_names_the_class_and_never_joins_two_accounts() {
 #[test]
 fn accounts_may_run_their_own_files_without_a_warning() {
     assert_eq!(warnings(POLICY), "");
+    let unaccepted = POLICY.replace("accept=", "comment=");
+    assert_eq!(warnings(unaccepted), "foreign-data@5");
     let by_another = POLICY.replace(r#"read="/srv/www""#, r#"write="/srv/www""#);
     let by_another = by_another.replace(r#"execute="/home""#, r#"execute="/srv/www""#);
     assert_eq!(warnings(by_another), "execute-writable@3");
     let of_another = POLICY.replace(r#"read="/srv/www""#, r#"execute="/srv/www""#);
     assert_eq!(warnings(of_another), "execute-writable@5");
+}
+
+#[test]
+fn a_warning_is_accepted_by_its_code_and_with_a_reason() {
+    let with = |text| POLICY.replace("foreign-data: it serves their sites", text);
+    assert_eq!(warnings(with("way-out: a reason")), "foreign-data@5");
+    assert_eq!(warnings(with("way-out, foreign-data: a reason")), "");
+    for text in ["foreign-data", "foreign-data: ", ": a reason"] {
+        assert_eq!(errors(with(text)), "bad-accept@5", "{text}");
+    }
+    assert_eq!(errors(with("ended-rule: a reason")), "bad-word@5");
 }
 
 #[test]

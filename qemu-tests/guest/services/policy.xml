@@ -50,7 +50,7 @@
   <allow from="client" to="uuids" unix="/run/uuidd/request"/>
   <allow from="client" to="dynamic-user private-users root-directory no-new-privileges site by-user by-cgroup by-path by-script"
          tcp="8001-8009"/>
-  <allow from="exporter" to="default" unix="/run/dbus/system_bus_socket" comment="its systemd collector"/>
+  <allow from="exporter" to="default" unix="/run/dbus/system_bus_socket" accept="way-out: its systemd collector"/>
   <allow from="default" to="time" unix="/run/chrony/chronyd.sock" comment="logrotate runs chronyc"/>
   <allow from="time" to="default" unix="/run/chrony/*"/>
   <allow id="metrics" from="client" to="default" tcp="7432"/>
