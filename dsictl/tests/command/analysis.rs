@@ -260,9 +260,17 @@ fn local(class: &str, permission: &str, tscid: u32, path: &str) -> Value {
 
 /// Runs `policy learn`, and returns its JSON and the proposed rules without their comments.
 fn learned(policy: &str, events: &str) -> (Value, Vec<String>) {
-    let json = dsictl(&["--json", "policy", "learn", "--policy", policy, events])
-        .ends(0)
-        .json();
+    let json = dsictl(&[
+        "--json",
+        "policy",
+        "learn",
+        "--dangerous",
+        "--policy",
+        policy,
+        events,
+    ])
+    .ends(0)
+    .json();
     let rules = json["rules"].as_array().unwrap().iter();
     let bare = |rule: &Value| {
         let (head, rest) = rule["xml"]
@@ -350,9 +358,16 @@ fn learning_adds_both_forms_in_the_encoding_of_the_document_and_warns_of_systemd
         "no rule can match only this socket"
     );
 
-    let output = command(&["policy", "learn", "--policy", &policy, &events])
-        .output()
-        .unwrap();
+    let output = command(&[
+        "policy",
+        "learn",
+        "--dangerous",
+        "--policy",
+        &policy,
+        &events,
+    ])
+    .output()
+    .unwrap();
     let xml = |n: usize| json["rules"][n]["xml"].as_str().unwrap();
     let added = format!(
         "  {}\r\n  {}\r\n  {}\r\n  <rules>\r\n    {}\r\n  </rules>\r\n</DSP>",
@@ -363,6 +378,21 @@ fn learning_adds_both_forms_in_the_encoding_of_the_document_and_warns_of_systemd
     );
     assert_eq!(output.stdout, utf16(&text.replace("</DSP>", &added)));
     assert!(String::from_utf8_lossy(&output.stderr).contains("WARNING: "));
+
+    let plain = |zone| {
+        dsictl(&[
+            "--json", "policy", "learn", "--zone", zone, "--policy", &policy, &events,
+        ])
+    };
+    let json = plain("web").ends(0).json();
+    let count = |name: &str| json[name].as_array().unwrap().len();
+    assert_eq!((count("rules"), count("withheld")), (2, 2));
+    assert!(
+        plain("wob")
+            .ends(2)
+            .stderr
+            .contains("declares no zone `wob`")
+    );
 }
 
 #[test]

@@ -280,7 +280,7 @@ fn an_event_reaches_the_audit_whole_and_is_explained() {
             &[
                 "whom   file /etc/cron.d/*\n",
                 "with this rule in <zone name=\"web\">:\n         <files write=\"/etc/cron.d/\\x2a\"/>",
-                "WARNING: /etc/cron.d/\\x2a is a way out",
+                "WARNING: cron and at run commands from it",
             ],
         ),
         (

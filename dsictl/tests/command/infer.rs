@@ -107,7 +107,13 @@ impl System {
 
     fn infer(&self, more: &[&str]) -> Run {
         let root = self.directory.path().to_str().unwrap();
-        dsictl(&[&["policy", "infer", "--root", root], more].concat())
+        // Most of these systems enable no service.
+        let all: &[&str] = if more.contains(&"--unit") {
+            &[]
+        } else {
+            &["--all"]
+        };
+        dsictl(&[&["policy", "infer", "--root", root], all, more].concat())
     }
 
     fn document(&self) -> Document {
@@ -481,7 +487,7 @@ fn an_existing_policy_keeps_its_encoding() {
     );
     let file = system.path("policy.xml");
     fs::write(&file, [head.clone(), utf16("</DSP>")].concat()).unwrap();
-    let mut infer = command(&["policy", "infer", "--root"]);
+    let mut infer = command(&["policy", "infer", "--all", "--root"]);
     infer.arg(system.path("")).arg("--existing").arg(&file);
     let more = infer.output().unwrap().stdout;
     assert!(more.starts_with(&head));
@@ -866,7 +872,7 @@ fn services_of_rpm_packages_get_zones_unless_the_package_is_protected() {
     let mode = fs::Permissions::from_mode(0o755);
     fs::set_permissions(system.path("tools/rpm"), mode).unwrap();
     let root = system.path("").display().to_string();
-    let run = command(&["policy", "infer", "--root", &root])
+    let run = command(&["policy", "infer", "--all", "--root", &root])
         .env("PATH", format!("{root}/tools:{path}"))
         .env("DSI_TOKEN_PIN", "5678")
         .output();
@@ -899,7 +905,7 @@ fn a_command_in_the_name_of_an_images_directory_is_not_run() {
     fs::rename(system.directory.path(), &root).unwrap();
 
     let root = root.to_str().unwrap();
-    let infer = ["--json", "policy", "infer", "--root", root];
+    let infer = ["--json", "policy", "infer", "--all", "--root", root];
     let json = dsictl(&infer).ends(0).json();
     assert_eq!(zone(&json, "webd")["packages"][0], "webd");
     // A macro in the name of the temporary directory is not executed either.
@@ -919,4 +925,42 @@ fn this_machines_own_packages_give_a_policy() {
             .contains("<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"permissive\"")
     );
     Document::of(run.stdout);
+}
+
+#[test]
+fn only_services_in_use_get_zones_and_none_gets_a_way_out() {
+    let system = System::new();
+    for name in ["enabled", "idle", "timed"] {
+        system.service(name, "");
+    }
+    system.service(
+        "running",
+        "CapabilityBoundingSet=CAP_SYS_ADMIN CAP_NET_ADMIN\n",
+    );
+    system.process(100, "running.service", &[]);
+    system.link(
+        "/lib/systemd/system/enabled.service",
+        "etc/systemd/system/multi-user.target.wants/enabled.service",
+    );
+    system.link(
+        "/lib/systemd/system/timed.timer",
+        "etc/systemd/system/timers.target.wants/timed.timer",
+    );
+    let root = system.path("").display().to_string();
+    let json = dsictl(&["--json", "policy", "infer", "--root", &root])
+        .ends(0)
+        .json();
+    let names = json["zones"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["name"].as_str().unwrap());
+    assert_eq!(Vec::from_iter(names), ["enabled", "running", "timed"]);
+    assert_eq!(json["left"][0]["unit"], "idle.service");
+    let document = json["document"].as_str().unwrap();
+    assert!(
+        document.contains(r#"<allow from="running" kernel="net_admin"/>"#),
+        "{document}"
+    );
+    assert!(document.contains("left out sys_admin"), "{document}");
 }

@@ -121,6 +121,28 @@ fn doctor_names_users_and_cron_jobs_outside_their_zones() {
 }
 
 #[test]
+fn a_workload_is_not_called_idle_while_a_scan_is_late_or_if_it_accepts_that() {
+    let world = World::start();
+    let colby = world.join("colby", 1, Temper::Willing);
+    let scan = |version| {
+        report(&world, &colby, (version, version + 1), |it| {
+            it.workloads = 2
+        })
+    };
+    scan(0);
+    let zones = format!(
+        "{WEB}{}",
+        DB.replace("/>", r#" accept="selects-nothing: not yet"/>"#)
+    );
+    let applied = apply(&world, &zones, &[]).ends(0).stderr;
+    assert!(!applied.contains("selects nothing"), "{applied}");
+    scan(1);
+    let status = world.dsictl(&["status"]).ends(0).stdout;
+    says(&status, &["of zone web selects nothing"]);
+    assert!(!status.contains("of zone db"), "{status}");
+}
+
+#[test]
 fn apply_status_and_doctor_name_the_findings() {
     let world = World::start();
     let colby = world.join("colby", 1, Temper::Willing);

@@ -122,7 +122,7 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
             let proposed = || match refusal.is_association() {
                 true => protocol::propose_association(newest, asked, &refusal)
                     .map_err(|error| why_no_rule(newest, None, &error)),
-                false => by_name().map_or_else(|| propose(newest, asked), Ok),
+                false => by_name().map_or_else(|| propose(newest, asked, refusal.pid), Ok),
             };
             match (!said.allowed).then(proposed) {
                 None => (Some(said), None, None),
@@ -229,8 +229,8 @@ fn original_decision(
 }
 
 /// The narrowest rules with which a policy allows a query, or why there are none.
-fn propose(newest: &NamedPolicy, asked: &Query) -> Result<ProposedRules, String> {
-    let question = newest.policy.in_its_terms(&asked.question);
+fn propose(newest: &NamedPolicy, asked: &Query, pid: u32) -> Result<ProposedRules, String> {
+    let question = query::lasting(newest.policy.in_its_terms(&asked.question), pid)?;
     match newest.policy.propose(&newest.source, &[question]) {
         Ok(proposal) => {
             let mut remarks: Vec<&str> = asked.taken_in(&question).into_iter().collect();

@@ -3,16 +3,17 @@
 //! system, which may not answer.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ffi::OsStr,
     fs::{self, Metadata},
-    io,
+    io::{self, Read as _},
     os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
     path::{Component, Path, PathBuf},
     time::{Duration, Instant},
 };
 
 use dsi_engine::files::mounts;
+use rustix::fs::{Mode, OFlags};
 
 /// The most directory entries that are examined in one path.
 const MAX_ENTRIES: usize = 200_000;
@@ -94,6 +95,24 @@ impl FileScan {
     /// The metadata of the file at a [resolved](Self::resolve) path; `None` if it is missing, or not on a local file system.
     pub(crate) fn metadata(&self, path: &Path) -> Option<Metadata> {
         fs::symlink_metadata(self.local(path)?).ok()
+    }
+
+    /// The first four bytes of the file at a [resolved](Self::resolve) path. It may have become a link or a pipe since.
+    pub(crate) fn magic(&self, path: &Path) -> Option<[u8; 4]> {
+        let flags =
+            OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let file = rustix::fs::open(self.local(path)?, flags, Mode::empty()).ok()?;
+        let mut magic = [0; 4];
+        fs::File::from(file).read_exact(&mut magic).ok()?;
+        Some(magic)
+    }
+
+    /// The uids that own the subdirectories of a directory at a [resolved](Self::resolve) path.
+    pub(crate) fn owners_in(&self, path: &Path) -> BTreeSet<u32> {
+        let entries = self.local(path).and_then(|it| fs::read_dir(it).ok());
+        let entries = entries.into_iter().flatten().take(self.max_entries);
+        let found = entries.filter_map(|it| it.ok()?.metadata().ok());
+        found.filter(Metadata::is_dir).map(|it| it.uid()).collect()
     }
 
     /// Whether the permission bits keep some user from reading the file at a [resolved](Self::resolve) path.

@@ -83,9 +83,9 @@ pub struct Inference {
 ///
 /// With `is_strict`, new zones are strict, unless they inherit `confined` or a stricter mode from the existing policy. They
 /// get ScIDs from `base` on. `label_of` reads a file's label, and `describe` finds a process's container. If `chosen` names
-/// units, only those get zones, and no container does.
+/// units, only those get zones, and no container does. Otherwise those do that run or are enabled, or `with_idle` all.
 pub fn inspect(
-    is_strict: bool,
+    (is_strict, with_idle): (bool, bool),
     root: &Path,
     existing: Option<&Compiled>,
     base: u32,
@@ -103,7 +103,10 @@ pub fn inspect(
     let existing = existing.map(|policy| Existing::new(policy, &root, label_of));
     let existing = existing.as_ref();
     let instances = separate_instances(&root, chosen, existing)?;
-    let installed = units::services(&root, &packages, chosen, &instances)?;
+    let mut installed = units::services(&root, &packages, chosen, &instances)?;
+    if chosen.is_empty() && !with_idle {
+        units::leave_idle(&root, &mut installed)?;
+    }
     let names = |name: &str, service: &Service| units::is_called(&service.unit, name);
     let is_chosen = |it: &&Service| chosen.is_empty() || chosen.iter().any(|name| names(name, it));
     let services: Vec<&Service> = installed.iter().filter(is_chosen).collect();

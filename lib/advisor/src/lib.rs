@@ -16,7 +16,6 @@
 //! The crate returns values and typed errors. It prints nothing, calls no server, and changes no policy.
 
 pub mod container;
-mod directories;
 pub mod event;
 pub mod explain;
 pub mod file_scan;
@@ -26,6 +25,7 @@ pub mod import;
 pub mod infer;
 pub mod learn;
 pub mod lockout;
+mod paths;
 pub mod policy;
 pub mod rule_text;
 mod system_units;

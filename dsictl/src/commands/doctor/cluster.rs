@@ -107,7 +107,7 @@ fn check_policy_and_keys(status: &ClusterStatus, cluster: &mut Subject<'_>) {
                 "policy {} is permissive, so it denies nothing",
                 status.policy_version
             ),
-            "apply it with mode=\"enforcing\" when `dsictl audit tail` shows no unwanted denials",
+            "apply it with mode=\"enforcing\" when `dsictl policy learn` proposes no rule, and names nothing to check",
         );
     } else if !status.permissive_zones.is_empty() {
         cluster.warning(

@@ -80,7 +80,8 @@ fn report(image: &Image<'_>, shown: &str, this: &mut Subject<'_>) {
                 "unit-failed",
                 format!("{unit}, which the policy confines in ScID {}, has failed", zone.0),
                 format!(
-                    "look for a denial in `dsictl audit tail --replay 20` and in the unit's journal, then {}",
+                    "look for a denial in `dsictl policy learn --enforced --since 1d --zone {}` and in the unit's journal, then {}",
+                    zone.0,
                     fix(unit)
                 ),
             );

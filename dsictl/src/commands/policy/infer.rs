@@ -39,6 +39,9 @@ pub struct PolicyInfer {
     /// Write a script that labels the programs for which the existing policy has transitions
     #[arg(long, value_name = "FILE")]
     pub labels: Option<PathBuf>,
+    /// Also propose zones for services that are installed, but neither running nor enabled
+    #[arg(long, conflicts_with = "unit")]
+    pub all: bool,
     /// Propose no zones for running containers
     #[arg(long)]
     pub no_containers: bool,
@@ -54,7 +57,7 @@ pub struct PolicyInfer {
         long,
         value_name = "NAME",
         value_parser = PossibleValuesParser::new(infer::RECIPES.iter().map(|it| it.0)),
-        conflicts_with_all = ["root", "existing", "base", "labels", "no_containers", "unit", "files"]
+        conflicts_with_all = ["root", "existing", "base", "labels", "all", "no_containers", "unit", "files"]
     )]
     pub recipe: Option<String>,
 }
@@ -128,7 +131,7 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     let reads_containers = is_this_machine && !arguments.no_containers;
     let describe = |pid, cgroup: &str| reads_containers.then(|| container(pid, cgroup)).flatten();
     let mut inference = infer::inspect(
-        arguments.files == "strict",
+        (arguments.files == "strict", arguments.all),
         root,
         policy,
         arguments.base,

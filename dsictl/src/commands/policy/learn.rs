@@ -2,17 +2,20 @@
 //! `dsictl policy learn`: feeds recorded events or flows to [`dsi_advisor::learn`], and prints the rules. It applies nothing.
 
 use std::{
+    collections::BTreeSet,
     io::{self, Write},
     path::{Path, PathBuf},
 };
 
 use clap::Args;
 use dsi_advisor::{
-    learn::{LearnReport, Learner, Widening, remarks},
+    learn::{LearnReport, Learner, Options, Widening, remarks},
     policy::NamedPolicy,
     rule_text,
 };
 use dsi_api::v1::FlowVerdict;
+use dsi_engine::ScId;
+use dsi_storage::files::FileError;
 
 use super::{
     live::{self, DELIVERED, Records},
@@ -38,9 +41,21 @@ pub struct PolicyLearn {
     /// Learn from the flows that nodes have delivered, instead of from denials
     #[arg(long, conflicts_with = "events")]
     pub flows: bool,
-    /// Start of the period of --flows: a duration before now, or a time in UTC. Default: 24h
-    #[arg(long, value_name = "TIME", requires = "flows", value_parser = parse_time)]
+    /// Start of the period: a duration before now, or a time in UTC. Default: all events, or 24h of flows
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub since: Option<i64>,
+    /// End of the period of the events, in the same form
+    #[arg(long, value_name = "TIME", conflicts_with = "flows", value_parser = parse_time)]
+    pub until: Option<i64>,
+    /// Only accesses by or to these zones or groups, by name or ScID and separated by commas
+    #[arg(long, value_name = "ZONES", value_delimiter = ',')]
+    pub zone: Vec<String>,
+    /// Also add the rules that let a zone leave, or read what belongs to others
+    #[arg(long)]
+    pub dangerous: bool,
+    /// Root directory of the system in which new writable paths are searched for programs
+    #[arg(long, default_value = "/", value_name = "DIR")]
+    pub root: PathBuf,
     /// Remove this rule, given by id or line number, and propose rules for the flows that need it; can be repeated
     #[arg(long, value_name = "RULE", requires = "flows")]
     pub replace: Vec<String>,
@@ -86,18 +101,33 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
         ipv4: arguments.ipv4_networks,
         ipv6: arguments.ipv6_networks,
     };
-    let mut learner = Learner::new(&base.policy, &base.name, arguments.enforced, wider);
+    let root = arguments
+        .root
+        .canonicalize()
+        .map_err(|source| FileError::Io {
+            action: "opening",
+            path: arguments.root.clone(),
+            source,
+        })?;
+    let options = Options {
+        enforced: arguments.enforced,
+        dangerous: arguments.dangerous,
+        wider,
+        zones: zones(&base, &arguments.zone)?,
+        since: arguments.since,
+        until: arguments.until,
+        root,
+    };
+    let mut learner = Learner::new(&base, options);
     let (files, node) = (&arguments.events, arguments.node.as_deref());
     match arguments.flows {
         true => take_flows(&mut learner, arguments, profile)?,
         false => recorded::each(files, node, profile, &mut |refusal| learner.take(refusal))?,
     }
-    let made = learner
-        .make(&base.source)
-        .map_err(|source| Failure::Proposal {
-            policy: base.name.clone(),
-            source: Box::new(source),
-        })?;
+    let made = learner.make().map_err(|source| Failure::Proposal {
+        policy: base.name.clone(),
+        source: Box::new(source),
+    })?;
     let is_whole = arguments.policy.is_some() || !arguments.replace.is_empty();
     let file = is_whole.then(|| made.main_file());
     let report = LearnReport::new(&base.name, made, wider, file.is_some());
@@ -112,6 +142,32 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
         output.note("to narrow a rule to the flows that use it, name it with --replace");
     }
     Ok(())
+}
+
+/// The zones that have these names, or are in groups that have them.
+fn zones(base: &NamedPolicy, wanted: &[String]) -> Result<BTreeSet<ScId>, Failure> {
+    let (names, mut zones) = (base.policy.names(), BTreeSet::new());
+    for name in wanted {
+        let Some(runs) = names.group(name) else {
+            let numbered = name.parse().ok().filter(|it| names.zone(*it).is_some());
+            let zone = numbered.map(ScId).or_else(|| names.find(name));
+            let zone = zone.or((name == "default").then_some(ScId::DEFAULT));
+            zones.insert(base.policy.policy().class_of(zone.ok_or_else(|| {
+                Failure::UnknownName {
+                    name: name.clone(),
+                    policy: base.name.clone().into(),
+                    known: names.contexts().map(|it| it.1.to_owned()).collect(),
+                }
+            })?));
+            continue;
+        };
+        let is_member = |zone: &u32| {
+            runs.iter()
+                .any(|(first, last)| (first..=last).contains(&zone))
+        };
+        zones.extend(names.contexts().map(|it| it.0).filter(is_member).map(ScId));
+    }
+    Ok(zones)
 }
 
 /// Passes the server's flows to the learner.

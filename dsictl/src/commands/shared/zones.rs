@@ -113,9 +113,15 @@ pub async fn idle_workloads(
         }
     };
     let rules = document.rules.iter();
-    let idle = rules.filter(|rule| reports.selecting.binary_search(&rule.id).is_err());
+    let idle = rules.filter(|rule| {
+        reports.selecting.binary_search(&rule.id).is_err() && !rule.accepts(SELECTS_NOTHING)
+    });
     let found = idle.filter_map(|rule| {
         let nearest = reports.nearest.get(&rule.id);
+        // A node that is about to report may well have it.
+        if reports.pending > 0 && nearest.is_none() {
+            return None;
+        }
         let (zone, attributes) = match &rule.body {
             Body::Workload { zone, selector, .. } => {
                 let (name, user) = (&selector.whose.name, selector.whose.user);

@@ -110,7 +110,7 @@ fn running_processes_give_their_written_files_their_sockets_and_their_instances(
             line(12, "/run/db.sock.321.tmp")
         ),
     );
-    let rule = r#"<files write="/run/db /run/db-main /run/db-spare /run/db.ctl /srv/tables /var/log/db.log"/>"#;
+    let rule = r#"<files write="/run/db /run/db-main /run/db-spare /run/db.ctl /srv/tables/a /var/log/db.log"/>"#;
     assert_eq!(system.json()["files"]["db"], rule);
     let notes = system.infer(&[]).ends(0).stderr;
     assert!(

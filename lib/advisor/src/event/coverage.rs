@@ -33,6 +33,15 @@ impl Coverage {
         }
     }
 
+    /// Whether the first and the last event are at least this far apart.
+    pub(crate) fn spans(&self, least: std::time::Duration) -> bool {
+        let span = self
+            .first
+            .zip(self.last)
+            .map(|(first, last)| last.abs_diff(first));
+        span.is_some_and(|it| u128::from(it) >= least.as_nanos())
+    }
+
     /// The period from the first event to the last, as text; `None` if no event has a timestamp.
     pub(crate) fn period(&self) -> Option<String> {
         let [first, last] = [self.first?, self.last?].map(|at| moment_ns(at.into()));

@@ -13,7 +13,7 @@ use dsp_schema::{
 use super::{denial::Denial, reasons::Meaning};
 
 /// A grant on this path also covers System V IPC.
-const IPC_PATH: &[u8] = b"/dev/shm";
+pub(crate) const IPC_PATH: &str = "/dev/shm";
 
 const NEVER: &str =
     "do it in the default zone, for example at installation or in a unit of its own";
@@ -94,7 +94,7 @@ pub const STRICT: [(&str, &str, &str); 3] = [
     (
         "process",
         "a strict zone reads in /proc only about its own processes, and those of zones that it may trace",
-        "nothing if the service works; a monitoring agent needs files=\"confined\"",
+        "whether the service looks for another one's process, as pidof does; it then needs files=\"confined\", as a monitoring agent does",
     ),
 ];
 
@@ -216,7 +216,7 @@ pub(crate) fn question(denial: &Denial) -> Option<FileQuestion> {
         "read" => (Access::Read, FilePath::from_escaped(&denial.path)),
         "write" => (Access::Write, FilePath::from_escaped(&denial.path)),
         "execute" | "program" => (Access::Execute, FilePath::from_escaped(&denial.path)),
-        "ipc" => (Access::Write, FilePath::new(IPC_PATH)),
+        "ipc" => (Access::Write, FilePath::parse(IPC_PATH)),
         _ => return None,
     };
     let mut question = FileQuestion::new(ScId(denial.sscid), access, path.ok()?);

@@ -5,14 +5,18 @@ use std::net::IpAddr;
 
 use dsi_engine::{
     Interface, NetworkPermission, ProcessPermission, Reason, ScId, SnId, SocketPermission,
-    SystemPermission, host::DNS_PORT, identity::WORKLOAD_SOCKET, outside::Address,
+    SystemPermission, identity::WORKLOAD_SOCKET,
 };
 use dsp_schema::{
     analysis::{Answer, Compiled, End, Operation, Question, SocketPath, Verdict, When, Within},
-    policy::Body,
+    policy::{Body, FilePath, Hazard},
 };
 
 use super::denial::Denial;
+use crate::paths::{
+    directories::is_shared,
+    varying::{Variation, variation},
+};
 
 /// The lowest ephemeral port that Linux assigns to a socket that requests no specific port.
 pub const FIRST_EPHEMERAL: u32 = 32768;
@@ -248,64 +252,55 @@ pub fn danger(questions: &[Question]) -> Option<String> {
     }
 }
 
-/// How a zone could leave its confinement if a rule allowed this query.
+/// How a zone could leave its confinement, or read what belongs to others, if a rule allowed this query.
 pub(crate) fn way_out(question: &Question) -> Option<&'static str> {
-    /// Name suffixes of sockets that start programs on request: systemd, D-Bus and container runtimes.
-    const COMMANDING: [&str; 7] = [
-        "/systemd/private",
-        "/system_bus_socket",
-        "/bus",
-        "/systemd/io.systemd.Manager",
-        "/docker.sock",
-        "/containerd.sock",
-        "/podman.sock",
-    ];
-    match question {
-        Question::Unix { path, .. } => {
-            let path = path.as_str();
-            let is_above = |directory: &str| {
-                ["/run/systemd/", "/run/dbus/"]
-                    .iter()
-                    .any(|at| at.starts_with(directory))
-            };
-            let commands = COMMANDING.iter().any(|end| path.ends_with(end))
-                || path.strip_suffix('*').is_some_and(is_above);
-            commands.then_some(
-                "through this socket the zone can ask systemd or a container runtime to start programs outside the zone",
-            )
-        }
+    let hazard = match question {
+        Question::Unix { path, .. } => Hazard::of_socket(path.as_str()),
         Question::Permission {
-            deed: Operation::Process(ProcessPermission::UnixConnect),
+            deed,
             source,
             target,
             ..
-        } if target.scid == ScId::DEFAULT && source.scid != ScId::DEFAULT => Some(
-            "this opens every AF_UNIX socket of default, so the zone can ask systemd to start programs outside the zone",
-        ),
-        Question::Permission {
-            deed: Operation::System(permission),
-            source,
-            ..
-        } if source.scid != ScId::DEFAULT => {
-            use SystemPermission::{Boot, Bpf, Label, LoadModule, RawIo, SysAdmin};
-            matches!(permission, Boot | Bpf | Label | LoadModule | RawIo | SysAdmin).then_some(
-                "with this permission root can leave the zone, and many programs that ask for it work without it",
-            )
-        }
-        Question::Permission {
-            deed: Operation::Connection,
-            source,
-            target,
-            ..
-        } if source.scid != ScId::DEFAULT => {
-            let (address, _) = target.network?;
-            let is_dns = target.ports == Some((DNS_PORT, DNS_PORT));
-            (Address::of(address).is_metadata() && !is_dns).then_some(
-                "this is a cloud's metadata service, which gives the zone the machine's credentials and user data",
-            )
-        }
+        } if source.scid != ScId::DEFAULT => match deed {
+            Operation::Process(ProcessPermission::UnixConnect) if target.scid == ScId::DEFAULT => {
+                Some(Hazard::ALL_SOCKETS)
+            }
+            Operation::Process(ProcessPermission::Trace) if target.scid != source.scid => {
+                Some(Hazard::TRACE)
+            }
+            Operation::System(permission) => Hazard::of_permission(*permission),
+            Operation::Connection => Hazard::of_address(target.network?.0, target.ports),
+            _ => None,
+        },
         _ => None,
+    };
+    hazard.map(Hazard::reason)
+}
+
+/// Replaces a socket whose name is random, or a number, with all sockets in its directory. `pid` is that of the client. The
+/// error says why no rule would last.
+pub(crate) fn lasting(mut question: Question, pid: u32) -> Result<Question, &'static str> {
+    let Question::Unix { path, .. } = &mut question else {
+        return Ok(question);
+    };
+    let varies = |name: &&str| {
+        variation(name, pid) == Some(Variation::Random) || name.parse::<u32>().is_ok()
+    };
+    // Users have numbers too.
+    let fixed = if path.as_str().starts_with("/run/user/") {
+        4
+    } else {
+        0
+    };
+    let names = Vec::from_iter(path.as_str().split('/'));
+    if let Some(at) = names.iter().skip(fixed).position(varies) {
+        let directory = names[..fixed + at].join("/");
+        let is_own = FilePath::parse(&directory).is_ok_and(|it| !is_shared(&it));
+        *path = (SocketPath::new(&format!("{directory}/*")).filter(|_| is_own)).ok_or(
+            "the socket's name is different each time, and it is in no directory of its own",
+        )?;
     }
+    Ok(question)
 }
 
 /// The name of the socket in an event, if a rule can match exactly that socket. The socket's server chose the name,

@@ -1,19 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The part of an explanation that depends on the policy's file rules.
 
-use dsi_engine::{
-    Reason, ScId,
-    files::{Access, Closure},
+use std::{collections::BTreeSet, path::Path};
+
+use dsi_engine::{Reason, ScId, files::Closure, text::escape_unprintable};
+use dsp_schema::analysis::{
+    FileAddition, FileAnalysis, FileCause, FileFinding, FileQuestion, When,
 };
-use dsp_schema::analysis::{FileAnalysis, FileCause, FileFinding, FileQuestion, When};
 
 use super::report::{Decision, ProposedRules, element};
 use crate::{
     event::{
         denial::Denial,
-        file::{OTHER_OWNER, Obstacle, obstacle, question},
+        file::{Obstacle, obstacle, question},
+    },
+    file_scan::FileScan,
+    paths::{
+        access::FileAccess,
+        code::Running,
+        machine::Machine,
+        proposer::{Grant, Proposer},
     },
     policy::NamedPolicy,
+    text::xml_comment,
 };
 
 /// The most permissive result for the question of an event, and the question as it was asked.
@@ -93,39 +102,80 @@ fn propose(
     question: &FileQuestion,
     today: &When,
 ) -> Result<ProposedRules, String> {
-    let (names, ScId(zone)) = (
+    let (names, zone) = (
         newest.policy.names(),
         newest.policy.policy().class_of(question.zone),
     );
-    let is_ipc = denial.permission == "ipc";
-    let remark = match obstacle(denial) {
-        Some(Obstacle::Unowned) => {
-            return Err("none is needed for what the zone creates itself".to_owned());
-        }
-        _ if !names.declares(zone) => {
-            return Err(format!(
-                "{} declares no zone with ScID {zone}; declare it first",
-                newest.name
-            ));
-        }
-        _ if is_ipc => "the rule opens all zones' shared memory and System V objects to this zone",
-        Some(Obstacle::Dsi) => "the rule must be in the main document",
-        Some(Obstacle::Private) => "the rule opens another zone's private data",
-        _ if question.access != Access::Write => "the rule also covers everything below the path",
-        _ => "if the program changes other files beside it, list their directory instead",
-    };
-    let analysis = FileAnalysis::new(&newest.policy);
-    let found = best_finding((newest, &analysis), question, today);
-    let cause = found.map_or(FileCause::NotListed, |(_, it)| it.cause);
-    let (rule, warning) = analysis.remedy(question, cause).ok_or(OTHER_OWNER)?;
-    Ok(ProposedRules {
+    if !names.declares(zone.0) {
+        return Err(format!(
+            "{} declares no zone with ScID {zone}; declare it first",
+            newest.name
+        ));
+    }
+    let mut proposed = ProposedRules {
         policy: newest.name.clone(),
-        zone: Some(names.spell_context(zone)),
-        element: element(names, zone),
-        rules: vec![rule],
-        remarks: vec![remark],
-        warning,
-    })
+        zone: Some(names.spell_context(zone.0)),
+        element: element(names, zone.0),
+        rules: Vec::new(),
+        remarks: Vec::new(),
+        warning: None,
+    };
+    let found = best_finding(
+        (newest, &FileAnalysis::new(&newest.policy)),
+        question,
+        today,
+    );
+    if found.is_some_and(|(_, it)| it.cause == FileCause::NotAProgram) {
+        proposed
+            .rules
+            .push(format!("<program path=\"{}\"/>", question.path));
+        return Ok(proposed);
+    }
+    // A program that the zone does not list may be unreadable too.
+    let event = match denial.permission.as_str() {
+        "program" => &Denial {
+            permission: "execute".to_owned(),
+            ..denial.clone()
+        },
+        _ => denial,
+    };
+    let (access, mut running) = (FileAccess::of(event)?, Running::default());
+    let proposer = Proposer::new(&newest.policy).ok_or("out of memory")?;
+    proposer.needs_rule(&access, event)?;
+    running.note(event);
+    let scan = FileScan::new(Path::new("/"));
+    let mut plan = proposer.plan(&[access], &running, &Machine::new(&scan));
+    if let Some((_, why)) = plan.left_out.pop() {
+        return Err(why);
+    }
+    let mut warnings = BTreeSet::new();
+    for Grant {
+        zone: of,
+        kind,
+        role,
+        path,
+    } in plan.grants.into_keys()
+    {
+        let mut rule = FileAddition::default();
+        rule.add(path, role);
+        let place =
+            (of != zone).then(|| xml_comment(&format!("in zone {}", names.spell_context(of.0))));
+        proposed
+            .rules
+            .push(rule.xml("") + place.unwrap_or_default().trim_end());
+        warnings.extend(kind.warning());
+    }
+    let warnings = Vec::from_iter(
+        warnings
+            .into_iter()
+            .chain(plan.notes.iter().map(String::as_str)),
+    );
+    proposed.warning = (!warnings.is_empty()).then(|| escape_unprintable(&warnings.join("; ")));
+    proposed.remarks.push(match obstacle(denial) {
+        Some(Obstacle::Dsi) => "the rule must be in the main document",
+        _ => "a rule also covers everything below its path",
+    });
+    Ok(proposed)
 }
 
 /// The words between a file and the event's target zone; empty if the event names none.

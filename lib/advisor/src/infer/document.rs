@@ -3,8 +3,8 @@
 
 use std::{collections::BTreeMap, fmt::Write, ops::Range, path::Path};
 
-use dsi_engine::files::FileMode;
-use dsp_schema::{NAMESPACE, analysis::with_files};
+use dsi_engine::{SystemPermission, files::FileMode};
+use dsp_schema::{NAMESPACE, analysis::with_files, policy::Hazard};
 use roxmltree::{Document, Node};
 
 use super::{
@@ -85,7 +85,20 @@ fn write(
                 items.push("create_unmediated");
             }
             let (name, items) = (&zone.name, items.join(" "));
-            let _ = writeln!(short, "  <allow from=\"{name}\" kernel=\"{items}\"/>");
+            let is_way_out = |it: &&str| {
+                SystemPermission::from_name(it)
+                    .and_then(Hazard::of_permission)
+                    .is_some()
+            };
+            // Only Kubernetes' own pods get such a permission.
+            let accept = match zone.system.iter().any(is_way_out) {
+                true => " accept=\"way-out: these pods configure the node\"",
+                false => "",
+            };
+            let _ = writeln!(
+                short,
+                "  <allow from=\"{name}\" kernel=\"{items}\"{accept}/>"
+            );
             rules += 1;
         }
     }

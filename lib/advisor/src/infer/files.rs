@@ -29,8 +29,9 @@ use super::{
     units::{self, Service},
 };
 use crate::{
-    directories::{area, file_name, hazard, is_shared, move_advice},
     file_scan::FileScan,
+    paths::directories::{area, file_name, is_shared, move_advice},
+    paths::{machine::Machine, places::Places},
 };
 
 /// What a service or a container is known to use.
@@ -106,6 +107,7 @@ pub(crate) fn of_services(
     known.extend(named.map(|service| service.unit.clone()));
     let homes = installed.users_homes();
     let (mut all, scan) = (BTreeMap::new(), FileScan::new(root.path()));
+    let machine = Machine::new(&scan);
     for service in services {
         let is_selected = existing.is_some_and(|policy| policy.selects(service).is_some());
         if service.stays.is_some() && !is_selected {
@@ -120,10 +122,9 @@ pub(crate) fn of_services(
             ..Needs::default()
         };
         let running = processes.iter().filter(|(unit, _)| is_own(unit));
-        let code = running
-            .clone()
-            .flat_map(|(_, it)| in_use::code(root, it))
-            .collect();
+        let code = Vec::from_iter(running.clone().flat_map(|(_, it)| in_use::code(root, it)));
+        let program = in_use::file_path(&service.program);
+        let places = Places::new(&machine, code.iter().chain(&program), std::iter::empty());
         let mut used: Vec<FilePath> = running
             .flat_map(|(_, it)| in_use::open_for_writing(root, it, service))
             .collect();
@@ -138,7 +139,7 @@ pub(crate) fn of_services(
         }
         needs.paths.extend(
             used.into_iter()
-                .map(|path| installed.widened(service, path)),
+                .flat_map(|path| installed.widened(service, path, &places)),
         );
         if let Some(found) = &service.recipe {
             // The recipe lists what the service needs of a shared directory, such as chrony's `ReadWritePaths=/run`.
@@ -156,7 +157,13 @@ pub(crate) fn of_services(
                 }
             }
         }
-        reads::find((root, &scan), &installed, service, code, &mut needs);
+        reads::find(
+            (root, &scan, &places),
+            &installed,
+            service,
+            code,
+            &mut needs,
+        );
         links::find(&scan, &installed, service, &mut needs);
         all.insert(service.unit.clone(), needs);
     }
@@ -332,7 +339,7 @@ pub(crate) fn propose(
 fn read_obstacle(path: &FilePath, role: FileRole) -> Option<&'static str> {
     // Every web server and its back ends read the sites there.
     let is_too_wide = role == FileRole::Read && is_shared(path) && path.as_bytes() != b"/var/www";
-    hazard(path, role)
+    path.hazard(role)
         .or(is_too_wide.then_some("the whole system shares it; list what the zone reads there"))
 }
 
@@ -345,7 +352,7 @@ fn obstacle(path: &FilePath, listed: &[(&Rule, ScId, &ListedPath)]) -> Option<St
                 .to_owned(),
         );
     }
-    if let Some(reason) = hazard(path, FileRole::Write) {
+    if let Some(reason) = path.hazard(FileRole::Write) {
         return Some(format!("it is a way out: {reason}"));
     }
     if area(path) == Some(Area::Engine) {

@@ -15,10 +15,7 @@ use dsi_engine::{
 use dsp_schema::policy::FilePath;
 
 use super::{files::Needs, ports, reads, root::Root, units::Service};
-use crate::{
-    directories::{area, hazard},
-    file_scan::FileScan,
-};
+use crate::{file_scan::FileScan, paths::directories::area};
 
 /// The processes of services: the unit of each, and its directory in /proc.
 pub(crate) fn processes(root: &Root) -> Vec<(String, PathBuf)> {
@@ -108,7 +105,7 @@ pub(crate) fn bind_mounts(root: &Root, process: &Path, id: &str) -> Needs {
         let is_stored =
             area(path) == Some(Area::Engine) || storage.iter().any(|it| plain.starts_with(it));
         let is_own = plain.iter().any(|name| name == id)
-            || (is_stored && hazard(path, FileRole::Write).is_none());
+            || (is_stored && path.hazard(FileRole::Write).is_none());
         // To connect to a socket is not to write it.
         let is_socket =
             fs::symlink_metadata(root.outer(plain)).is_ok_and(|it| it.file_type().is_socket());

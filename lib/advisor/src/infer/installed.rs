@@ -12,7 +12,11 @@ use dsp_schema::policy::FilePath;
 
 use super::{error::InferError, packages::Packages, root::Root, units::Service};
 use crate::{
-    directories::{file_name, is_shared, own_directory},
+    paths::directories::{file_name, is_shared, own_directory},
+    paths::{
+        idioms::IDIOMS,
+        places::{Need, Places, Usage},
+    },
     system_units::stem,
 };
 
@@ -122,14 +126,29 @@ impl<'a> Installed<'a> {
         homes.take(MAX_HOMES).collect()
     }
 
-    /// The path to list for a file that a service has open.
-    pub(crate) fn widened(&self, service: &Service, path: FilePath) -> (FilePath, FileRole) {
-        match own_directory(&path) {
-            Some(own) if self.is_own(&own, service) && is_named_after(&own, service) => {
-                (own.clone(), role(&own))
-            }
-            Some(own) if !self.is_foreign(&own, service) => (own, Write),
-            _ => (path, Write),
+    /// The paths to list for a file that a service has open.
+    pub(crate) fn widened(
+        &self,
+        service: &Service,
+        path: FilePath,
+        places: &Places<'_>,
+    ) -> Vec<(FilePath, FileRole)> {
+        let own = own_directory(&path);
+        if let Some(own) = own
+            .as_ref()
+            .filter(|it| self.is_own(it, service) && is_named_after(it, service))
+        {
+            return vec![(own.clone(), role(own))];
+        }
+        let is_foreign = own.is_some_and(|it| self.is_foreign(&it, service));
+        let mut wider = places.written(&path, Usage::default()).into_iter();
+        match wider.find(|(_, need)| !is_foreign || *need == Need::Lasting) {
+            Some((directory, _)) if directory != path => vec![(directory, Write)],
+            _ => IDIOMS
+                .companions_of(&path)
+                .chain([path.clone()])
+                .map(|it| (it, Write))
+                .collect(),
         }
     }
 

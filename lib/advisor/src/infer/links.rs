@@ -9,8 +9,8 @@ use dsp_schema::policy::FilePath;
 
 use super::{files::Needs, installed::Installed, units::Service};
 use crate::{
-    directories::{area, is_shared, own_directory},
     file_scan::{FileScan, path_of},
+    paths::directories::{area, is_shared, own_directory},
 };
 
 /// The most targets that are proposed for one service.

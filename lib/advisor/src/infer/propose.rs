@@ -8,6 +8,7 @@ use std::{
 
 use dsi_api::v1;
 use dsi_engine::{ScId, SystemPermission};
+use dsp_schema::policy::Hazard;
 use serde::Serialize;
 
 use super::{
@@ -252,8 +253,16 @@ fn fill_new(zone: &mut Zone, services: &[&Service], listeners: Listeners) {
         let renamed = sockets.filter(|socket| stem(socket) != stem(&service.unit));
         zone.socket_units.extend(renamed.cloned());
         let capabilities = service.capabilities.iter();
-        zone.system
-            .extend(capabilities.filter_map(|name| permission(name)));
+        // Units list capabilities that their programs may need, and most never use the dangerous ones.
+        for permission in capabilities.filter_map(|name| permission(name)) {
+            match Hazard::of_permission(permission) {
+                Some(_) => zone.remarks.push(format!(
+                    "left out {}, which is a way out",
+                    permission.name()
+                )),
+                None => drop(zone.system.insert(permission.name())),
+            }
+        }
     }
 }
 
@@ -359,7 +368,7 @@ pub(crate) fn valid_name(text: &str) -> String {
 }
 
 /// The system permission that a capability needs in a zone. `label` is never proposed.
-fn permission(capability: &str) -> Option<&'static str> {
+fn permission(capability: &str) -> Option<SystemPermission> {
     let permission = match capability {
         "CAP_SYS_MODULE" => SystemPermission::LoadModule,
         "CAP_BPF" => SystemPermission::Bpf,
@@ -371,7 +380,7 @@ fn permission(capability: &str) -> Option<&'static str> {
         "CAP_SYS_TIME" => SystemPermission::SetTime,
         _ => return None,
     };
-    Some(permission.name())
+    Some(permission)
 }
 
 #[cfg(test)]
@@ -394,7 +403,10 @@ mod tests {
 
     #[test]
     fn capabilities_map_to_permissions_but_never_to_label() {
-        assert_eq!(permission("CAP_NET_ADMIN"), Some("net_admin"));
+        assert_eq!(
+            permission("CAP_NET_ADMIN"),
+            Some(SystemPermission::NetAdmin)
+        );
         assert_eq!(permission("CAP_NET_BIND_SERVICE"), None);
         assert_eq!(permission("CAP_MAC_ADMIN"), None);
     }

@@ -18,10 +18,9 @@ use super::{
     units::Service,
 };
 use crate::{
-    directories::{
-        area, certificate_directory, hazard, is_named_like_a_secret, is_shared, own_directory,
-    },
     file_scan::{FileScan, path_of},
+    paths::directories::{area, is_named_like_a_secret, is_shared, own_directory},
+    paths::{idioms::IDIOMS, places::Places},
 };
 
 /// How many bytes of a configuration file are searched for paths.
@@ -33,7 +32,7 @@ const SETTINGS: [&str; 3] = ["BindReadOnlyPaths", "RootDirectory", "WorkingDirec
 /// Adds what a service reads and runs to its needs, which already have the paths that it writes. `code` is what its
 /// processes have mapped as code.
 pub(crate) fn find(
-    (root, scan): (&Root, &FileScan),
+    (root, scan, places): (&Root, &FileScan, &Places<'_>),
     installed: &Installed<'_>,
     service: &Service,
     code: Vec<FilePath>,
@@ -46,7 +45,7 @@ pub(crate) fn find(
     };
     // A path that is only mentioned, such as a URL's, must not open a directory of the system or a whole home.
     let is_plausible = |path: &FilePath| match is_directory(path) {
-        Some(true) => !is_shared(path) && hazard(path, FileRole::Write).is_none(),
+        Some(true) => !is_shared(path) && path.hazard(FileRole::Write).is_none(),
         is_directory => is_directory.is_some(),
     };
     let settings = COMMANDS
@@ -58,7 +57,7 @@ pub(crate) fn find(
         named.extend(paths_in(&setting).flat_map(|it| expanded(it, service, &[])));
     }
     let mut wanted = installed.configuration(service);
-    wanted.retain(|it| hazard(it, FileRole::Write).is_none());
+    wanted.retain(|it| it.hazard(FileRole::Write).is_none());
     wanted.extend(needs.reads.iter().map(|(it, _)| it.clone()));
     wanted.extend(named.iter().filter(|it| it.is_within("/etc")).cloned());
     wanted.retain(is_plausible);
@@ -74,16 +73,15 @@ pub(crate) fn find(
         let parent = path.parent().filter(|_| is_directory(path) == Some(false));
         let wider = own_directory(path)
             .into_iter()
+            .chain(places.tree(path))
             .chain(parent)
             .find(|it| is_plausible(it) && !is_named_like_a_secret(path));
         wider.unwrap_or_else(|| path.clone())
     }));
 
-    let is_written = |path: &FilePath| {
-        needs
-            .paths
-            .iter()
-            .any(|(it, _)| !is_shared(it) && path.is_within(it))
+    let written_above = |path: &FilePath| {
+        let mut written = needs.paths.iter().map(|(it, _)| it);
+        written.find(|it| !is_shared(it) && path.is_within(it))
     };
     let is_state = |path: &FilePath| ["/run", "/var/log"].iter().any(|it| path.is_within(it));
     let mut reads = Vec::new();
@@ -91,16 +89,16 @@ pub(crate) fn find(
         let is_idle = is_kernels(&path)
             || area(&path) == Some(Area::Shared)
             || is_state(&path)
-            || is_written(&path);
+            || written_above(&path).is_some();
         if !is_idle && is_plausible(&path) && needs_rule(scan, &path) {
             reads.push((path, FileRole::Read));
         }
     }
     for path in code.iter().chain(&file_path(&service.program)) {
-        let mut places = AREAS.iter().filter(|(_, area)| *area == Area::Shared);
-        let place = places.find(|(it, _)| path.is_within(it));
+        let mut shared = AREAS.iter().filter(|(_, area)| *area == Area::Shared);
+        let place = shared.find(|(it, _)| path.is_within(it));
         let place = place.and_then(|(it, _)| FilePath::parse(it).ok());
-        let executed = place.or_else(|| path.parent().filter(is_written));
+        let executed = place.or_else(|| written_above(path).map(|it| places.executed(path, it)));
         reads.extend(executed.map(|it| (it, FileRole::Execute)));
     }
     needs.reads.retain(|(path, _)| is_directory(path).is_some());
@@ -149,9 +147,7 @@ fn mentions(root: &Root, scan: &FileScan, top: &FilePath) -> Vec<FilePath> {
     // A rule for the directory does not cover where its links lead, such as a key in /etc/ssl/private.
     let inside = found.iter().filter(|it| it.is_within(top));
     let targets = inside.filter_map(|it| FilePath::parse(real(scan, it)?.to_str()?).ok());
-    let targets: Vec<FilePath> = targets
-        .map(|it| certificate_directory(&it).unwrap_or(it))
-        .collect();
+    let targets: Vec<FilePath> = targets.map(|it| IDIOMS.whole(&it).unwrap_or(it)).collect();
     found.extend(targets);
     found
 }

@@ -202,7 +202,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::{directories::hazard, system_units::NTP_CLIENTS};
+    use crate::system_units::NTP_CLIENTS;
 
     #[test]
     fn every_file_is_a_recipe() {
@@ -222,7 +222,7 @@ mod tests {
             for (zone, path, role) in &recipe.paths {
                 assert!(is_recipe(zone), "{name}: {zone}");
                 assert!(zone == name || *role == FileRole::Write, "{name}: {path}");
-                let reason = hazard(&FilePath::parse(path).unwrap(), *role);
+                let reason = FilePath::parse(path).unwrap().hazard(*role);
                 assert_eq!(reason, None, "{name}: {path}");
             }
             for rule in &recipe.rules {

@@ -67,6 +67,8 @@ const CONTAINER_PROGRAMS: &str = "containerd ctr docker docker-compose dockerd k
 
 const ONE_SHOT: &str = "it is a one-shot service; name it with --unit to give it a zone";
 
+const IDLE: &str = "it is neither running nor enabled; name it with --unit, or pass --all";
+
 const UMBRELLA: &str = "it is a one-shot service that only starts the instances of its template";
 
 /// Why a login service, a guest agent or a configuration agent stays in `default`.
@@ -284,13 +286,52 @@ pub(crate) fn services(
 
 /// The names of the units that the administrator has enabled, which include the instances of templates.
 pub(crate) fn enabled(root: &Root) -> Result<Vec<String>, InferError> {
-    let (directory, mut units) = (Path::new(DIRECTORIES[0]), Vec::new());
+    wanted(root, Path::new(DIRECTORIES[0]))
+}
+
+/// The names of the units that the links in a unit directory start.
+fn wanted(root: &Root, directory: &Path) -> Result<Vec<String>, InferError> {
+    let mut units = Vec::new();
     for name in root.names(directory)? {
         if name.ends_with(".wants") || name.ends_with(".requires") {
             units.extend(root.names(&directory.join(name))?);
         }
     }
     Ok(units)
+}
+
+/// Leaves the services in `default` that neither run nor are enabled, by themselves or through a socket, timer or path.
+pub(crate) fn leave_idle(root: &Root, services: &mut [Service]) -> Result<(), InferError> {
+    let mut used = enabled(root)?;
+    for directory in &DIRECTORIES[1..] {
+        used.extend(wanted(root, Path::new(directory))?);
+    }
+    used.extend(
+        super::in_use::processes(root)
+            .into_iter()
+            .map(|(unit, _)| unit),
+    );
+    // systemd has such a link for each active unit.
+    let active = root.names(Path::new("/run/systemd/units"))?;
+    used.extend(
+        active
+            .iter()
+            .filter_map(|it| Some(it.strip_prefix("invocation:")?.to_owned())),
+    );
+    let name = |unit: &str| {
+        unit.rsplit_once('.')
+            .map_or(unit, |it| it.0)
+            .split('@')
+            .next()
+            .unwrap_or_default()
+            .to_owned()
+    };
+    let used = BTreeSet::from_iter(used.iter().map(|it| name(it)));
+    for service in services.iter_mut().filter(|it| it.stays.is_none()) {
+        let mut units = service.socket_units.iter().chain([&service.unit]);
+        service.stays = (!units.any(|it| used.contains(&name(it)))).then(|| IDLE.to_owned());
+    }
+    Ok(())
 }
 
 /// The cgroup of a service. systemd puts the instances of a template in a slice of its name.

@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Collects the paths that denied accesses need, and adds them to the zones' elements as `<files>`.
+//! Collects denied accesses to files, and adds the paths that they need to the zones' elements as `<files>`.
 
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use dsi_engine::{Heap, ScId, files::Tree};
+use dsi_engine::{
+    Heap, ScId,
+    files::{Access, Tree},
+    image::FileRole,
+    text::escape_unprintable,
+};
 use dsp_schema::{
     Defaults, Policy,
     analysis::{Compiled, FileAddition, Proposal, ProposalError, with_files, zone_names},
@@ -11,149 +16,290 @@ use dsp_schema::{
     policy::FilePath,
 };
 
-use super::{
-    files::{FileAccess, Grant},
-    occurrences::Occurrences,
-    report::LeftOut,
-};
+use super::{occurrences::Occurrences, rejected::REJECTED, report::LeftOut};
 use crate::{
-    directories::{file_name, is_shared, move_advice},
     event::denial::Denial,
+    paths::{
+        access::FileAccess,
+        code::Running,
+        idioms::IDIOMS,
+        machine::Machine,
+        places::Change,
+        proposer::{Grant, Kind, Proposer},
+    },
 };
 
-/// The maximum number of paths that are collected for one zone.
+/// The maximum number of paths that are proposed for one zone.
 pub(super) const MAX_PATHS: usize = 500;
-
-/// The accesses that need one path.
-struct Wanted {
-    /// The first of them, with which the rule is tested.
-    example: FileAccess,
-    seen: Occurrences,
-    /// Whether the path itself was created or removed, and whether it was renamed.
-    is_replaced: bool,
-    is_renamed: bool,
-    /// Whether its name is made from a PID or at random.
-    varies: bool,
-}
+/// The maximum number of distinct accesses that are kept.
+const MAX_ACCESSES: usize = 200_000;
 
 /// A `<files>` that was learned.
 pub(super) struct FileRule {
     pub(super) addition: FileAddition,
     pub(super) seen: Occurrences,
-    pub(super) warning: Option<&'static str>,
+    pub(super) kind: Kind,
     /// The included file that declares its zone.
     pub(super) part: Option<String>,
-    examples: Vec<FileAccess>,
+    /// The positions of the accesses that it is for.
+    accesses: Vec<usize>,
 }
 
-/// The paths that each zone needs.
+/// What was learned about files.
 #[derive(Default)]
-pub(super) struct FileLearner {
-    /// Made for the first event.
-    tree: Option<Tree<Heap>>,
-    zones: BTreeMap<ScId, BTreeMap<Grant, Wanted>>,
+pub(super) struct LearnedFiles {
+    pub(super) rules: Vec<FileRule>,
+    pub(super) left_out: Vec<LeftOut>,
+    /// What may stop working, and how to decide.
+    pub(super) notes: Vec<String>,
 }
 
-impl FileLearner {
+/// The accesses that need a rule.
+pub(super) struct FileLearner<'p> {
+    policy: &'p Compiled,
+    /// Made for the first event.
+    proposer: Option<Proposer<'p>>,
+    /// The paths of the policy with its rejected rules.
+    rejected: Option<Tree<Heap>>,
+    accesses: Vec<FileAccess>,
+    /// The events of each access.
+    seen: Vec<Occurrences>,
+    positions: HashMap<(ScId, Access, FilePath, Change, bool), usize>,
+    pub(super) running: Running,
+    /// The zones that look for another's process, each with the program that does.
+    checking: BTreeSet<(ScId, String)>,
+}
+
+impl<'p> FileLearner<'p> {
+    pub(super) fn new(policy: &'p Compiled, rejected: Option<&Compiled>) -> Self {
+        Self {
+            policy,
+            proposer: None,
+            rejected: rejected.and_then(|it| Tree::new(&it.policy())),
+            accesses: Vec::new(),
+            seen: Vec::new(),
+            positions: HashMap::new(),
+            running: Running::default(),
+            checking: BTreeSet::new(),
+        }
+    }
+
     /// Learns from an event, and returns whether the policy allows it already. The error says why nothing is proposed.
-    pub(super) fn take(&mut self, event: &Denial, policy: &Compiled) -> Result<bool, &'static str> {
+    pub(super) fn take(&mut self, event: &Denial) -> Result<bool, &'static str> {
+        let zone = ScId(event.sscid);
+        let looks = event.permission == "process" && IDIOMS.process_check.has(&event.comm);
+        if looks && self.policy.model().file_mode_of(zone).is_strict() {
+            self.checking.insert((zone, event.comm.clone()));
+        }
         let access = FileAccess::of(event)?;
-        self.tree = self.tree.take().or_else(|| Tree::new(&policy.policy()));
-        let tree = self.tree.as_ref().ok_or("out of memory")?;
-        let Some(mut grant) = access.grant(event, policy, tree)? else {
+        self.proposer = self.proposer.take().or_else(|| Proposer::new(self.policy));
+        let proposer = self.proposer.as_ref().ok_or("out of memory")?;
+        if !proposer.needs_rule(&access, event)? {
             return Ok(true);
-        };
-        let paths = self.zones.entry(grant.zone).or_default();
-        let above = grant.path.ancestors().map(|path| Grant {
-            path,
-            ..grant.clone()
+        }
+        if self
+            .rejected
+            .as_ref()
+            .is_some_and(|it| access.is_allowed(it))
+        {
+            return Err(REJECTED);
+        }
+        let (kind, usage) = (access.request.access, access.usage);
+        let key = (
+            zone,
+            kind,
+            access.path.clone(),
+            usage.change,
+            usage.is_deployer,
+        );
+        if self.accesses.len() >= MAX_ACCESSES && !self.positions.contains_key(&key) {
+            return Err("too many files at a time; learn with --zone");
+        }
+        let position = *self.positions.entry(key).or_insert_with(|| {
+            self.accesses.push(access);
+            self.seen.push(Occurrences::default());
+            self.seen.len() - 1
         });
-        let known = above
-            .filter(|it| it.warning.is_none())
-            .find(|it| paths.contains_key(it));
-        grant = known.unwrap_or(grant);
-        let is_replaced = access.changes_directory && access.path == grant.path;
-        let varies = is_replaced && is_generated(&file_name(&grant.path), event.pid);
-        let is_full = paths.len() >= MAX_PATHS;
-        let wanted = match paths.entry(grant) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(_) if is_full => {
-                return Err("too many paths for one zone; list a directory above them");
-            }
-            Entry::Vacant(entry) => entry.insert(Wanted {
-                example: access,
-                seen: Occurrences::default(),
-                is_replaced: false,
-                is_renamed: false,
-                varies: false,
-            }),
-        };
-        wanted.seen.note(event);
-        wanted.is_replaced |= is_replaced;
-        wanted.is_renamed |= is_replaced && event.hook == "inode_rename";
-        wanted.varies |= varies;
+        self.seen[position].note(event);
         Ok(false)
     }
 
-    /// Adds the rules to a proposal, and tests them. Also returns what has to be done by hand.
+    /// Adds the rules to a proposal, and tests them. The dangerous ones become comments, unless they are `wanted`.
     pub(super) fn add_to(
         self,
         proposal: &mut Proposal,
-    ) -> Result<(Vec<FileRule>, Vec<LeftOut>), ProposalError> {
-        let (mut rules, mut left_out) = (Vec::new(), Vec::new());
-        if self.zones.is_empty() {
-            return Ok((rules, left_out));
-        }
+        machine: &Machine<'_>,
+        wanted: bool,
+    ) -> Result<LearnedFiles, ProposalError> {
+        let names = self.policy.names();
+        let mut learned = LearnedFiles::default();
+        learned.notes.extend(self.checking.iter().map(|(zone, program)| {
+            format!(
+                "{}: {program} looks for other zones' processes, and will find none when the zone is enforced, so its check \
+                 will fail; check the service's port instead, or set files=\"confined\" on the zone, which lets it read \
+                 every file that is not private",
+                names.spell_context(zone.0)
+            )
+        }));
         let mut files =
             files::unpack("proposal", &proposal.source).map_err(|_| ProposalError::NoPlace)?;
         let defaults = proposal.policy.model().defaults;
+        let plan = self
+            .proposer
+            .as_ref()
+            .map(|it| it.plan(&self.accesses, &self.running, machine));
+        let mut plan = plan.unwrap_or_default();
         let declared = files
             .iter()
             .map(|it| zone_names(&encoding::decode("", &it.bytes).unwrap_or_default()));
-        let declared: Vec<Vec<String>> = declared.collect();
-        for (zone, paths) in self.zones {
-            let name = proposal.policy.names().spell_context(zone.0);
-            let index = declared.iter().position(|names| names.contains(&name));
-            for mut rule in zone_rules(&name, paths, &mut left_out) {
-                let added = match index {
-                    Some(index) => add(&mut files, index, &mut rule, defaults)?,
-                    None => Err(format!(
-                        "only a <zone> can have <files>; declare {name} with one, in place of any <context>"
-                    )),
-                };
-                match added {
-                    Ok(()) => rules.push(rule),
-                    Err(why) => left_out.push(LeftOut {
-                        what: format!("{name} {}", without_comment(rule.addition).xml("")),
-                        why,
-                        times: rule.seen.count,
-                    }),
+        let declared: HashMap<String, usize> = (declared.enumerate())
+            .flat_map(|(index, names)| names.into_iter().map(move |it| (it, index)))
+            .collect();
+        for mut rule in self.rules(plan.grants, &mut plan.left_out) {
+            rule.addition.is_commented = rule.kind.is_dangerous() && !wanted;
+            let name = rule.addition.zone.clone();
+            let added = match declared.get(&name) {
+                Some(index) => add(&mut files, *index, &mut rule, defaults)?,
+                None => Err(format!(
+                    "only a <zone> can have <files>; declare {name} with one, in place of any <context>"
+                )),
+            };
+            match added {
+                Ok(()) => learned.rules.push(rule),
+                Err(why) => {
+                    rule.addition.comment = None;
+                    let (what, times) =
+                        (format!("{name} {}", rule.addition.xml("")), rule.seen.count);
+                    learned.left_out.push(LeftOut { what, why, times });
                 }
             }
         }
         let main = &mut files.first_mut().ok_or(ProposalError::NoPlace)?.bytes;
-        let additions: Vec<FileAddition> = rules.iter().map(|it| it.addition.clone()).collect();
+        let additions = Vec::from_iter(learned.rules.iter().map(|it| it.addition.clone()));
         proposal.main = with_files(&proposal.main, &additions).ok_or(ProposalError::NoPlace)?;
         *main = encoding::encode(main, &proposal.main);
-        proposal.source = files::pack(&files);
-        let document = Policy::parse_with("proposal", &proposal.source, defaults);
-        proposal.policy =
-            Compiled::of(document.map_err(|faults| ProposalError::Faults(Box::new(faults)))?)?;
-        let tree = Tree::new(&proposal.policy.policy()).ok_or(ProposalError::Refused)?;
-        let is_allowed = rules
+        let source = files::pack(&files);
+        if source != proposal.source {
+            let document = Policy::parse_with("proposal", &source, defaults);
+            proposal.policy =
+                Compiled::of(document.map_err(|faults| ProposalError::Faults(Box::new(faults)))?)?;
+            proposal.source = source;
+        }
+        if self.proposer.is_some() {
+            let tree = Tree::new(&proposal.policy.policy()).ok_or(ProposalError::Refused)?;
+            let in_force = learned.rules.iter().filter(|it| !it.addition.is_commented);
+            let unmet = in_force
+                .flat_map(|it| &it.accesses)
+                .map(|it| (*it, UNMET.to_owned()));
+            plan.left_out.extend(unmet);
+            plan.left_out
+                .retain(|(it, _)| !self.accesses[*it].is_allowed(&tree));
+            learned.left_out.extend(self.summary(plan.left_out));
+        }
+        learned.notes.extend(plan.notes);
+        learned.notes.extend(plan.unsearched.first().map(|path| {
+            format!(
+                "this machine lacks {} of the new writable paths, such as {path}, so they were not searched for programs, \
+                 which strict zones will no longer run there; run learn on a node that has them",
+                plan.unsearched.len()
+            )
+        }));
+        learned.notes = learned
+            .notes
             .iter()
-            .flat_map(|it| &it.examples)
-            .all(|it| it.is_allowed(&tree));
-        is_allowed
-            .then_some((rules, left_out))
-            .ok_or(ProposalError::Refused)
+            .map(|it| escape_unprintable(it))
+            .collect();
+        Ok(learned)
+    }
+
+    /// One rule for a zone's harmless paths, and one that protects its code. Each path with a warning has its own, so that it
+    /// can be judged alone.
+    fn rules(
+        &self,
+        grants: BTreeMap<Grant, Vec<usize>>,
+        left_out: &mut Vec<(usize, String)>,
+    ) -> Vec<FileRule> {
+        let (mut rules, mut counts) = (Vec::<FileRule>::new(), HashMap::new());
+        for (
+            Grant {
+                zone,
+                kind,
+                role,
+                path,
+            },
+            accesses,
+        ) in grants
+        {
+            let count: &mut usize = counts.entry(zone).or_default();
+            *count += 1;
+            if *count > MAX_PATHS && !accesses.is_empty() {
+                let why = "too many paths for one zone; list a directory above them";
+                left_out.extend(accesses.iter().map(|it| (*it, why.to_owned())));
+                continue;
+            }
+            let name = self.policy.names().spell_context(zone.0);
+            let is_alike = |it: &FileRule| it.addition.zone == name && it.kind == kind;
+            if kind.warning().is_some() || !rules.last().is_some_and(is_alike) {
+                rules.push(FileRule {
+                    addition: FileAddition::to(&name),
+                    seen: Occurrences::default(),
+                    kind,
+                    part: None,
+                    accesses: Vec::new(),
+                });
+            }
+            if let Some(rule) = rules.last_mut() {
+                match role {
+                    FileRole::Execute => rule.addition.add(path, role),
+                    // A path below another one can be needed, if the zone has a rule between them.
+                    _ => drop(rule.addition.paths.entry(path).or_insert(role)),
+                }
+                accesses
+                    .iter()
+                    .for_each(|it| rule.seen.add(&self.seen[*it]));
+                rule.accesses.extend(accesses);
+            }
+        }
+        for rule in &mut rules {
+            rule.addition.comment = Some(match rule.kind {
+                Kind::Protects => {
+                    "learned: keeps this code read-only and running below a writable path"
+                        .to_owned()
+                }
+                kind => rule.seen.comment_with(kind.warning()),
+            });
+        }
+        rules
+    }
+
+    /// One entry for each zone and reason, with an example.
+    fn summary(&self, left_out: Vec<(usize, String)>) -> Vec<LeftOut> {
+        let mut all: BTreeMap<(ScId, String), (usize, u64, bool)> = BTreeMap::new();
+        for (position, why) in left_out {
+            let key = (self.accesses[position].request.zone, why);
+            let (first, times, are_several) = all.entry(key).or_insert((position, 0, false));
+            *times += self.seen[position].count;
+            *are_several |= self.accesses[*first].path != self.accesses[position].path;
+        }
+        let entry =
+            |((zone, why), (first, times, are_several)): ((ScId, String), (usize, u64, bool))| {
+                let FileAccess { request, path, .. } = &self.accesses[first];
+                let (zone, access) = (
+                    self.policy.names().spell_context(zone.0),
+                    request.access.name(),
+                );
+                let more = if are_several { " and others" } else { "" };
+                LeftOut {
+                    what: format!("{zone} file:{access} {path}{more}"),
+                    why,
+                    times,
+                }
+            };
+        all.into_iter().map(entry).collect()
     }
 }
 
-fn without_comment(mut addition: FileAddition) -> FileAddition {
-    addition.comment = None;
-    addition
-}
+const UNMET: &str = "it is still denied with the learned rules, or needs one that is left out; ask `dsictl policy can` why";
 
 /// Adds a rule to an included file, unless the main document forbids that. The inner error says why it does.
 fn add(
@@ -181,81 +327,4 @@ fn add(
         .next()
         .map(|it| format!("{}; {}", it.message, it.help));
     Ok(Err(fault.unwrap_or_default()))
-}
-
-/// One rule for a zone's harmless paths. Each dangerous path has its own, so that it is easy to delete.
-fn zone_rules(
-    name: &str,
-    paths: BTreeMap<Grant, Wanted>,
-    left_out: &mut Vec<LeftOut>,
-) -> Vec<FileRule> {
-    let renamed = paths.iter().filter(|(_, it)| it.is_renamed);
-    let renamed: Vec<FilePath> = renamed.map(|(it, _)| it.path.clone()).collect();
-    let mut temporary: BTreeMap<FilePath, LeftOut> = BTreeMap::new();
-    let mut rules: Vec<FileRule> = Vec::new();
-    for (
-        Grant {
-            warning,
-            role,
-            path,
-            ..
-        },
-        wanted,
-    ) in paths
-    {
-        let varies =
-            wanted.varies || (wanted.is_replaced && renamed.iter().any(|it| is_sibling(&path, it)));
-        if let Some(directory) = path.parent().filter(|it| varies && is_shared(it)) {
-            let note = temporary
-                .entry(directory)
-                .or_insert_with_key(|directory| LeftOut {
-                    what: format!("{name} file:write of temporary files such as {path}"),
-                    why: move_advice(directory, name),
-                    times: 0,
-                });
-            note.times += wanted.seen.count;
-            continue;
-        }
-        // The harmless paths come first.
-        if warning.is_some() || rules.is_empty() {
-            rules.push(FileRule {
-                addition: FileAddition::to(name),
-                seen: Occurrences::default(),
-                warning,
-                part: None,
-                examples: Vec::new(),
-            });
-        }
-        if let Some(rule) = rules.last_mut() {
-            rule.addition.add(path, role);
-            rule.seen.add(&wanted.seen);
-            rule.examples.push(wanted.example);
-            rule.addition.comment = Some(rule.seen.comment_with(warning));
-        }
-    }
-    left_out.extend(temporary.into_values());
-    rules
-}
-
-/// Whether a name has the PID of its creator, ends as mkstemp(3) makes it, or is the kernel's for an unnamed file.
-fn is_generated(name: &str, pid: u32) -> bool {
-    let end = name
-        .as_bytes()
-        .last_chunk::<6>()
-        .map_or(&[][..], |it| &it[..]);
-    let is_random = end.iter().all(u8::is_ascii_alphanumeric)
-        && end.iter().skip(1).any(u8::is_ascii_uppercase)
-        && !end.iter().all(u8::is_ascii_uppercase);
-    let mut numbers = name.split(|c: char| !c.is_ascii_digit());
-    is_random || name.starts_with('#') || (pid > 1 && numbers.any(|it| it == pid.to_string()))
-}
-
-/// Whether a path is beside a renamed file, and has its name with more than a fixed ending such as `.tmp`.
-fn is_sibling(path: &FilePath, renamed: &FilePath) -> bool {
-    let name = file_name(path);
-    let ending = name
-        .split_once(&file_name(renamed))
-        .map_or("", |(_, it)| it);
-    path.parent() == renamed.parent()
-        && (ending.len() >= 6 || ending.contains(|c: char| c.is_ascii_digit()))
 }

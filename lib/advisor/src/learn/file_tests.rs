@@ -6,7 +6,7 @@ use dsp_schema::{
     input::files::{self, File},
 };
 
-use super::{LearnReport, Learner, Widening, file_rules::MAX_PATHS, remarks};
+use super::{LearnReport, Learner, Options, Widening, file_rules::MAX_PATHS, remarks};
 use crate::{
     event::{denial::Denial, process::Process},
     policy::NamedPolicy,
@@ -23,17 +23,12 @@ const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="audit
 </DSP>
 "#;
 
-fn named(source: &[u8]) -> NamedPolicy {
-    NamedPolicy::of(
-        "p.xml",
-        source.to_vec(),
-        Policy::parse("p.xml", source).unwrap(),
-    )
-    .unwrap()
+pub(super) fn named(name: &str, source: &[u8]) -> NamedPolicy {
+    NamedPolicy::of(name, source.to_vec(), Policy::parse(name, source).unwrap()).unwrap()
 }
 
 /// An event from a line such as `10 write inode_create /run/a`.
-fn event(line: &str) -> Denial {
+pub(super) fn event(line: &str) -> Denial {
     let words: Vec<&str> = line.split(' ').collect();
     Denial {
         reason: "no-permission".into(),
@@ -49,15 +44,17 @@ fn event(line: &str) -> Denial {
 }
 
 fn learned_from(source: &[u8], events: impl IntoIterator<Item = Denial>) -> LearnReport {
-    let base = named(source);
-    let mut learner = Learner::new(&base.policy, "p.xml", false, Widening::default());
+    let base = named("p.xml", source);
+    let mut learner = Learner::new(
+        &base,
+        Options {
+            dangerous: true,
+            root: "/nonexistent".into(),
+            ..Options::default()
+        },
+    );
     events.into_iter().for_each(|it| learner.take(&it));
-    LearnReport::new(
-        "p.xml",
-        learner.make(source).unwrap(),
-        Widening::default(),
-        true,
-    )
+    LearnReport::new("p.xml", learner.make().unwrap(), Widening::default(), true)
 }
 
 fn learned(lines: &[&str]) -> LearnReport {
@@ -65,7 +62,7 @@ fn learned(lines: &[&str]) -> LearnReport {
 }
 
 /// Each rule up to its comment, with `!` in front if it has a warning.
-fn rules(report: &LearnReport) -> Vec<String> {
+pub(super) fn rules(report: &LearnReport) -> Vec<String> {
     let json = serde_json::to_value(report).unwrap();
     let short = |rule: &serde_json::Value| {
         let (start, comment) = rule["xml"]
@@ -91,7 +88,7 @@ fn rules(report: &LearnReport) -> Vec<String> {
 }
 
 #[track_caller]
-fn remarks_have(report: &LearnReport, text: &str) {
+pub(super) fn remarks_have(report: &LearnReport, text: &str) {
     let all = remarks(report).join("\n");
     assert!(all.contains(text), "{all}");
 }
@@ -180,7 +177,7 @@ fn a_dangerous_path_gets_a_rule_of_its_own_with_a_warning() {
         ),
         (
             "read file_open /var/lib/db/a/b",
-            "read=\"/var/lib/db\"",
+            "read=\"/var/lib/db/a/b\"",
             "private to another",
         ),
     ] {
@@ -220,7 +217,7 @@ fn a_temporary_sibling_never_widens_a_rule_to_a_shared_directory() {
     ] {
         let report = replace(temporary, file);
         assert_eq!(rules(&report), [format!("write=\"{file}\"")]);
-        remarks_have(&report, &format!("such as {temporary}: the name varies"));
+        remarks_have(&report, &format!("write {temporary}: the name varies"));
     }
     assert_eq!(
         rules(&replace("/run/web.pid.tmp", "/run/web.pid")),
@@ -261,7 +258,7 @@ fn what_gets_no_rule_gets_a_fix() {
         &learned_from(POLICY.as_bytes(), [through_link]),
         "symbolic link",
     );
-    let many = (0..=MAX_PATHS).map(|n| event(&format!("10 write file_open /data/{n}")));
+    let many = (0..=MAX_PATHS).map(|n| event(&format!("10 write file_open /data/file{n}x")));
     remarks_have(&learned_from(POLICY.as_bytes(), many), "too many paths");
 }
 
@@ -301,7 +298,7 @@ fn a_zone_of_an_included_file_learns_only_delegated_paths() {
 
 #[test]
 fn a_file_rule_has_its_text_and_cannot_be_replaced_by_flows() {
-    let policy = named(POLICY.as_bytes());
+    let policy = named("p.xml", POLICY.as_bytes());
     let id = policy.policy.model().paths().next().unwrap().0.id;
     assert!(texts(&policy)[&id].starts_with("<files id=\"data\""));
     let replace = |name: &str| without(&policy, &[name.to_owned()]);
@@ -310,7 +307,7 @@ fn a_file_rule_has_its_text_and_cannot_be_replaced_by_flows() {
         Err(ReplaceError::NotOnlyFlows("data".to_owned()))
     );
     assert_eq!(
-        named(&replace("queries").unwrap())
+        named("p.xml", &replace("queries").unwrap())
             .policy
             .model()
             .rules

@@ -28,8 +28,11 @@ impl Learner<'_> {
                 last: seen.last_ms.saturating_mul(1_000_000),
                 ..Occurrences::default()
             };
-            self.account.events = self.account.events.saturating_add(seen.count);
             let mut flow = recorded.renumbered(&zones);
+            if !self.is_chosen([flow.source.scid, flow.target.scid]) {
+                continue;
+            }
+            self.account.events = self.account.events.saturating_add(seen.count);
             if let Ok(classes) = accounts.classes(flow.source.scid, flow.target.scid) {
                 (flow.source.scid, flow.target.scid) = classes;
             }
@@ -56,7 +59,7 @@ impl Learner<'_> {
                     continue;
                 }
                 // An older policy allowed the flow, and the administrator has since blocked it.
-                None if now.allowed.is_empty() && !self.enforced && is_blocked() => {
+                None if now.allowed.is_empty() && !self.options.enforced && is_blocked() => {
                     "the active policy denies it; --enforced includes it".to_owned()
                 }
                 // If the flow's outside address is unknown, a rule would cover all of `outside`. Propose that only in

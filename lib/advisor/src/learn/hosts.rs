@@ -49,7 +49,7 @@ impl Learner<'_> {
         let Question::Permission { source, target, .. } = &mut request else {
             return Ok(false);
         };
-        target.ports.take_if(|_| self.wider.any_port);
+        target.ports.take_if(|_| self.options.wider.any_port);
         let zone = source.scid;
         let Some(grant) = self.policy.grant_by_name(&request, name) else {
             return Ok(false);

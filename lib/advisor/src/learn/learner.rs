@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Turns events into rules, in bounded memory, and tests the rules against the policy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use dsi_engine::{AuditClass, ScId, text::escape_unprintable};
 use dsp_schema::analysis::{
     Addition, Compiled, Describer, End, Grant, Obstacle, Operation, ProposalError, Question, When,
-    Within,
+    Within, commented,
 };
 
 use super::{
@@ -15,6 +18,7 @@ use super::{
     hosts::HostAccesses,
     occurrences::Occurrences,
     protocols::ProtocolAccesses,
+    rejected::{REJECTED, with_rejected},
     report::{EventCounts, LearnedRules, LeftOut},
     widening::Widening,
 };
@@ -22,10 +26,11 @@ use crate::event::{
     account::{RESERVED_PORT, about_classes, reserving_rule},
     denial::Denial,
     query::{
-        FIRST_EPHEMERAL, Query, asked, asked_of_packet, danger, in_terms_of, is_answer,
-        is_for_the_rules, way_out,
+        FIRST_EPHEMERAL, Query, answer, asked, asked_of_packet, danger, in_terms_of, is_answer,
+        is_for_the_rules, lasting, way_out,
     },
 };
+use crate::{file_scan::FileScan, paths::machine::Machine, policy::NamedPolicy};
 
 /// The maximum number of rules proposed for traffic from outside, where anyone can choose what to send.
 pub(super) const MAX_STRANGE_RULES: usize = 1000;
@@ -47,12 +52,33 @@ const UNASKED: &str = "the ports suggest a reply, which anyone can send unsolici
 /// A proposed rule, the events that it was derived from, and any warning about the rule.
 type Draft = (Addition, Occurrences, Option<String>);
 
+/// What to learn from, and what to propose.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Whether denials that were enforced count too.
+    pub enforced: bool,
+    /// Whether to add the rules that let a zone leave, or read what belongs to others.
+    pub dangerous: bool,
+    /// How much more than what was seen the rules allow.
+    pub wider: Widening,
+    /// Only accesses by or to these zones count; all if it is empty.
+    pub zones: BTreeSet<ScId>,
+    /// Only events from this time on count, in milliseconds since 1970.
+    pub since: Option<i64>,
+    /// Only events before this time count.
+    pub until: Option<i64>,
+    /// The root directory under which installed programs are found, without symbolic links in its path.
+    pub root: PathBuf,
+}
+
 /// Collects events and derives rules from them.
 pub struct Learner<'p> {
     pub(super) policy: &'p Compiled,
     pub(super) name: &'p str,
-    pub(super) enforced: bool,
-    pub(super) wider: Widening,
+    source: &'p [u8],
+    pub(super) options: Options,
+    /// The policy with the rules that were rejected.
+    pub(super) rejected: Option<Compiled>,
     pub(super) account: EventCounts,
     /// The accesses that need a rule, before any widening.
     wanted: BTreeMap<Question, Occurrences>,
@@ -72,19 +98,22 @@ pub struct Learner<'p> {
     left_out: BTreeMap<(String, String), u64>,
     /// A cache of whether the policy allows a query.
     known: BTreeMap<Question, bool>,
-    files: FileLearner,
+    files: FileLearner<'p>,
     pub(super) protocols: ProtocolAccesses,
     pub(super) hosts: HostAccesses,
 }
 
 impl<'p> Learner<'p> {
-    /// Starts learning for a policy called `name`. With `enforced`, denials that were enforced count too.
-    pub fn new(policy: &'p Compiled, name: &'p str, enforced: bool, wider: Widening) -> Self {
+    /// Starts learning for a policy.
+    pub fn new(base: &'p NamedPolicy, options: Options) -> Self {
+        let rejected = with_rejected(base);
         Self {
-            policy,
-            name,
-            enforced,
-            wider,
+            policy: &base.policy,
+            name: &base.name,
+            source: &base.source,
+            options,
+            files: FileLearner::new(&base.policy, rejected.as_ref()),
+            rejected,
             account: EventCounts::default(),
             wanted: BTreeMap::new(),
             associations: BTreeMap::new(),
@@ -95,20 +124,45 @@ impl<'p> Learner<'p> {
             ports: BTreeMap::new(),
             left_out: BTreeMap::new(),
             known: BTreeMap::new(),
-            files: FileLearner::default(),
             protocols: ProtocolAccesses::default(),
             hosts: HostAccesses::default(),
         }
     }
 
+    /// Whether an access between these zones counts.
+    pub(super) fn is_chosen(&self, ends: [ScId; 2]) -> bool {
+        let zones = &self.options.zones;
+        zones.is_empty()
+            || ends
+                .iter()
+                .any(|it| zones.contains(&self.policy.policy().class_of(*it)))
+    }
+
     /// Learns from one event.
     pub fn take(&mut self, refusal: &Denial) {
+        let (time, Options { since, until, .. }) =
+            (refusal.time_unix_ns / 1_000_000, &self.options);
+        if since.is_some_and(|it| time < it) || until.is_some_and(|it| time >= it) {
+            return;
+        }
+        self.files.running.note(refusal);
+        // The target of an event about a file is its owner, which needs no rule.
+        let other = if refusal.is_file() {
+            refusal.sscid
+        } else {
+            refusal.tscid
+        };
+        if refusal.reason != "lost" && !self.is_chosen([refusal.sscid, other].map(ScId)) {
+            // What the node has suppressed before it may be of any zone.
+            self.account.told.missing += refusal.suppressed;
+            return;
+        }
         self.account.told.note(refusal);
         if refusal.reason == "lost" {
             return;
         }
         self.account.events += 1;
-        if refusal.enforced && !self.enforced {
+        if refusal.enforced && !self.options.enforced {
             self.account.enforced += 1;
             return;
         }
@@ -118,7 +172,7 @@ impl<'p> Learner<'p> {
             return self.leave_out(self.what(refusal), RESERVED_PORT.says.to_owned(), 1);
         }
         if refusal.class == AuditClass::File.name() {
-            return match self.files.take(refusal, self.policy) {
+            return match self.files.take(refusal) {
                 Ok(is_allowed) => self.account.allowed += u64::from(is_allowed),
                 Err(why) => self.leave_out(self.what(refusal), why.to_owned(), 1),
             };
@@ -214,6 +268,10 @@ impl<'p> Learner<'p> {
             self.account.allowed += seen.count;
             return Ok(());
         }
+        let allows = |policy| answer(policy, refusal, &question, &When::default()).goes_ahead();
+        if self.rejected.as_ref().is_some_and(allows) && !allows(self.policy) {
+            return Err(REJECTED.to_owned());
+        }
         if refusal.lacks_peer_zone() {
             self.hold_without_peer(refusal, seen);
             return Ok(());
@@ -256,7 +314,12 @@ impl<'p> Learner<'p> {
         if has_lost_its_path && is_short {
             return Err("no rule can match only this socket".to_owned());
         }
-        self.want(question, is_sctp, is_from_outside, seen)
+        self.want(
+            lasting(question, refusal.pid)?,
+            is_sctp,
+            is_from_outside,
+            seen,
+        )
     }
 
     fn wanted_of(&mut self, is_sctp: bool) -> &mut BTreeMap<Question, Occurrences> {
@@ -286,7 +349,7 @@ impl<'p> Learner<'p> {
         is_from_outside: bool,
         seen: &Occurrences,
     ) -> Result<(), String> {
-        let rule = self.wider.of(&question, self.policy);
+        let rule = self.options.wider.of(&question, self.policy);
         if is_from_outside
             && self.outside_rules.len() >= MAX_STRANGE_RULES
             && !self.outside_rules.contains_key(&rule)
@@ -361,7 +424,7 @@ impl<'p> Learner<'p> {
         let mut by_rule: BTreeMap<(Question, bool), Occurrences> = BTreeMap::new();
         for (wanted, is_sctp) in [(&self.wanted, false), (&self.associations, true)] {
             for (question, seen) in wanted {
-                let rule = self.wider.of(question, self.policy);
+                let rule = self.options.wider.of(question, self.policy);
                 by_rule.entry((rule, is_sctp)).or_default().add(seen);
             }
         }
@@ -400,7 +463,7 @@ impl<'p> Learner<'p> {
     }
 
     /// Derives rules from the collected events, and tests them against the policy.
-    pub fn make(mut self, source: &[u8]) -> Result<LearnedRules, ProposalError> {
+    pub fn make(mut self) -> Result<LearnedRules, ProposalError> {
         for flow in std::mem::take(&mut self.exchanges).settle() {
             let asked = asked_of_packet(&flow.event, flow.is_reply);
             self.learn(&flow.event, asked, &flow.seen);
@@ -418,22 +481,30 @@ impl<'p> Learner<'p> {
                 None,
             )
         });
-        let varying = match self.wider.any_port {
+        let varying = match self.options.wider.any_port {
             true => Vec::new(),
             false => super::varying::take_out(&mut self.wanted, self.policy),
         };
         let (mut additions, mut seen) = (Vec::new(), Vec::new());
         for (mut addition, events, warning) in self.additions()?.into_iter().chain(others) {
             addition.comment = Some(events.comment_with(warning.as_deref()));
+            let is_dangerous = addition.about.iter().any(|it| way_out(it).is_some());
+            seen.push((events, warning, is_dangerous && !self.options.dangerous));
             additions.push(addition);
-            seen.push((events, warning));
         }
         let questions: Vec<Question> = self.wanted.keys().copied().collect();
-        let mut proposal = self.policy.try_out(source, &additions, &questions)?;
+        let mut proposal = self.policy.try_out(self.source, &additions, &questions)?;
         if !(self.associations.keys()).all(|it| proposal.policy.allows_association(it)) {
             return Err(ProposalError::Refused);
         }
-        let (files, by_hand) = std::mem::take(&mut self.files).add_to(&mut proposal)?;
+        for (rule, _) in proposal.rules.iter().zip(&seen).filter(|(_, it)| it.2) {
+            proposal.main = proposal.main.replacen(rule, &commented(rule), 1);
+        }
+        let scan = FileScan::new(&self.options.root);
+        let files = std::mem::replace(&mut self.files, FileLearner::new(self.policy, None));
+        let mut files =
+            files.add_to(&mut proposal, &Machine::new(&scan), self.options.dangerous)?;
+        let by_hand = std::mem::take(&mut files.left_out);
         for (reply, (what, within, times)) in std::mem::take(&mut self.replies) {
             let answer = proposal
                 .policy

@@ -91,6 +91,9 @@ impl Occurrences {
     }
 
     pub(super) fn comment(&self) -> String {
+        if self.count == 0 {
+            return "learned: seen among the installed programs".to_owned();
+        }
         let mut comment = format!("learned: seen {}", self.times());
         if self.last > 0 {
             comment += &format!(", last {}", moment_ns(self.last.into()));

@@ -15,6 +15,7 @@ use dsp_schema::analysis::{
 use super::{
     learner::{Learner, united},
     occurrences::Occurrences,
+    rejected::REJECTED,
 };
 use crate::{
     event::{
@@ -98,7 +99,7 @@ impl Learner<'_> {
             .goes_ahead();
         let now = ProtocolAnalysis::new(&active.policy).answer(&recorded.as_protocol(), when);
         let is_blocked =
-            now.verdict() == Verdict::Denied && !active.is_permissive() && !self.enforced;
+            now.verdict() == Verdict::Denied && !active.is_permissive() && !self.options.enforced;
         let why = if is_blocked {
             Some("the active policy denies it; --enforced includes it")
         } else {
@@ -127,12 +128,19 @@ impl Learner<'_> {
             end.node = SnId::NONE;
         }
         let analysis = ProtocolAnalysis::new(self.policy);
+        let allows = |policy| {
+            matches!(
+                ProtocolAnalysis::new(policy).missing(&question, when),
+                Ok(None)
+            )
+        };
         let why = match analysis.missing(&question, when) {
             Ok(None) => return self.account.allowed += seen.count,
+            Ok(Some(_)) if self.rejected.as_ref().is_some_and(allows) => REJECTED.to_owned(),
             Ok(Some(exact)) => {
                 let mut wider = question;
                 for end in [&mut wider.source].into_iter().chain(&mut wider.target) {
-                    self.wider.widen(end);
+                    self.options.wider.widen(end);
                 }
                 // A network that holds a denied address is not proposed.
                 let (question, grant) = match analysis.missing(&wider, when) {

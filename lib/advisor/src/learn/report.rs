@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The result of learning: the rules, what was left out and why, and remarks for the reader.
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    time::Duration,
+};
 
 use dsp_schema::analysis::Proposal;
 use serde::Serialize;
 
-use super::{file_rules::FileRule, occurrences::Occurrences, widening::Widening};
+use super::{file_rules::LearnedFiles, occurrences::Occurrences, widening::Widening};
 use crate::{event::coverage::Coverage, flows::gaps::Gaps, text::xml_comment, time::moment_ns};
 
 /// The maximum number of accesses without a proposed rule that the text output lists. The JSON output has all of them.
@@ -15,12 +18,17 @@ const SHOWN: usize = 12;
 const ALL_NODES: &str = "a learned <allow> names no node, so access seen on one node is allowed on all; to limit it, \
      add from_nodes or to_nodes with SnIDs or a group of nodes";
 
+const A_DAY: Duration = Duration::from_hours(24);
+
+const TOO_LITTLE: &str = "the events span less than a day, which may be too little: whatever has not happened yet gets no \
+     rule; first restart and reload each service, and run its nightly jobs, backups and deployments";
+
 /// The tested rules, and the events behind them.
 pub struct LearnedRules {
     pub(super) proposal: Proposal,
-    /// For each rule, the events that it was derived from, and its warning.
-    pub(super) seen: Vec<(Occurrences, Option<String>)>,
-    pub(super) files: Vec<FileRule>,
+    /// For each rule, the events that it was derived from, its warning, and whether it was added as a comment.
+    pub(super) seen: Vec<(Occurrences, Option<String>, bool)>,
+    pub(super) files: LearnedFiles,
     pub(super) left_out: Vec<LeftOut>,
     pub(super) account: EventCounts,
 }
@@ -105,6 +113,10 @@ pub(super) struct EventCounts {
 pub struct LearnReport {
     pub(super) policy: String,
     pub(super) rules: Vec<LearnedRule>,
+    /// The dangerous rules that are left out. The document has them as comments.
+    pub(super) withheld: Vec<LearnedRule>,
+    /// What may stop working when the policy is enforced, and how to decide.
+    pub(super) checks: Vec<String>,
     pub(super) wider: Vec<String>,
     pub(super) left_out: Vec<LeftOut>,
     pub(super) seen: EventCounts,
@@ -116,17 +128,30 @@ impl LearnReport {
     /// Reports on the rules for the policy called `policy`. `with_document` includes the whole extended policy.
     pub fn new(policy: &str, made: LearnedRules, wider: Widening, with_document: bool) -> Self {
         let rules = made.proposal.rules.iter().zip(&made.seen);
-        let rules = rules
-            .map(|(xml, (seen, warning))| LearnedRule::new(xml.clone(), seen, warning.clone()));
-        let files = made.files.iter().map(|rule| LearnedRule {
-            zone: Some(rule.addition.zone.clone()),
-            file: rule.part.clone(),
-            ..LearnedRule::new(
-                rule.addition.xml(""),
-                &rule.seen,
-                rule.warning.map(str::to_owned),
+        let rules = rules.map(|(xml, (seen, warning, is_withheld))| {
+            (
+                LearnedRule::new(xml.clone(), seen, warning.clone()),
+                *is_withheld,
             )
         });
+        let files = made.files.rules.iter().map(|rule| {
+            let warning = rule.kind.warning().map(str::to_owned);
+            let learned = LearnedRule {
+                zone: Some(rule.addition.zone.clone()),
+                file: rule.part.clone(),
+                ..LearnedRule::new(rule.addition.xml(""), &rule.seen, warning)
+            };
+            (learned, rule.addition.is_commented)
+        });
+        let [mut added, mut withheld] = [Vec::new(), Vec::new()];
+        for (rule, is_withheld) in rules.chain(files) {
+            if is_withheld {
+                &mut withheld
+            } else {
+                &mut added
+            }
+            .push(rule);
+        }
         let mut remarks = wider.remarks();
         let is_short = |xml: &String| xml.starts_with("<allow");
         if !wider.any_node && made.proposal.rules.iter().any(is_short) {
@@ -134,7 +159,9 @@ impl LearnReport {
         }
         Self {
             policy: policy.to_owned(),
-            rules: rules.chain(files).collect(),
+            rules: added,
+            withheld,
+            checks: made.files.notes,
             wider: remarks,
             left_out: made.left_out,
             seen: made.account,
@@ -166,6 +193,9 @@ pub fn remarks(report: &LearnReport) -> Vec<String> {
         seen.events
     )];
     remarks.extend(seen.flow_history.as_ref().and_then(Gaps::line));
+    if seen.flow_history.is_none() && !seen.told.spans(A_DAY) {
+        remarks.push(TOO_LITTLE.to_owned());
+    }
     if seen.told.missing > 0 {
         remarks.push(format!(
             "some rules may be missing; denials without an event: {}",
@@ -197,6 +227,24 @@ pub fn remarks(report: &LearnReport) -> Vec<String> {
             rule.line()
         ))
     }));
+    remarks.extend(report.withheld.iter().map(|rule| {
+        format!(
+            "LEFT OUT: {}: {}",
+            rule.warning.as_deref().unwrap_or_default(),
+            rule.line()
+        )
+    }));
+    if !report.withheld.is_empty() {
+        let how = match report.document {
+            Some(_) => "remove <!-- and --> around it in the policy",
+            None => "add it to the policy",
+        };
+        remarks.push(format!(
+            "dangerous rules left out: {}; their accesses will be denied; if a service needs one, {how}, or add all with --dangerous",
+            report.withheld.len()
+        ));
+    }
+    remarks.extend(report.checks.iter().map(|it| format!("CHECK: {it}")));
     let included = report
         .rules
         .iter()

@@ -8,7 +8,8 @@ use dsp_schema::analysis::{Compiled, End, Question, Verdict};
 use proptest::prelude::*;
 
 use super::{
-    learner::{Learner, MAX_STRANGE_RULES},
+    file_tests::named,
+    learner::{Learner, MAX_STRANGE_RULES, Options},
     report::{LearnReport, LearnedRules, remarks},
     widening::Widening,
 };
@@ -16,6 +17,7 @@ use crate::event::{
     denial::Denial,
     query::{asked, is_for_the_rules},
 };
+use crate::policy::NamedPolicy;
 
 /// Three zones: `till` may not connect to `shop`, and only node 1 may host `vault`.
 const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive">
@@ -34,15 +36,22 @@ const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive">
 </DSP>
 "#;
 
-fn policy() -> Compiled {
-    Compiled::of(dsp_schema::Policy::parse("policy", POLICY.as_bytes()).unwrap()).unwrap()
+fn policy() -> NamedPolicy {
+    named("shop.xml", POLICY.as_bytes())
 }
 
 fn learned(refusals: &[Denial], wider: Widening) -> LearnedRules {
     let policy = policy();
-    let mut learner = Learner::new(&policy, "shop.xml", false, wider);
+    let mut learner = Learner::new(
+        &policy,
+        Options {
+            wider,
+            dangerous: true,
+            ..Options::default()
+        },
+    );
     refusals.iter().for_each(|refusal| learner.take(refusal));
-    learner.make(POLICY.as_bytes()).unwrap()
+    learner.make().unwrap()
 }
 
 fn socket(permission: &str, comm: &str, at: i64) -> Denial {
@@ -146,11 +155,10 @@ fn addresses_and_ports_are_united_only_where_that_is_asked_for() {
 fn the_report_says_when_a_rule_covers_nodes_on_which_nothing_was_seen() {
     let short = "<DSP xmlns='urn:dsi:dsp:1' mode='permissive'><zone name='shop' ScID='10'/></DSP>";
     for (text, is_wider) in [(short, true), (POLICY, false)] {
-        let document = dsp_schema::Policy::parse("shop.xml", text.as_bytes()).unwrap();
-        let policy = Compiled::of(document).unwrap();
-        let mut learner = Learner::new(&policy, "shop.xml", false, Widening::default());
+        let policy = named("shop.xml", text.as_bytes());
+        let mut learner = Learner::new(&policy, Options::default());
         learner.take(&fetch("192.0.2.7", 443));
-        let made = learner.make(text.as_bytes()).unwrap();
+        let made = learner.make().unwrap();
         let report = LearnReport::new("shop.xml", made, Widening::default(), false);
         let remarks = remarks(&report).join("\n");
         assert_eq!(remarks.contains("allowed on all"), is_wider, "{remarks}");
@@ -162,13 +170,12 @@ fn access_under_a_staged_grant_gets_a_narrower_rule() {
     let staged = "<socket_permission stage=\"audit\"><source_ScID>shop</source_ScID>\
                       <target_ScID>shop</target_ScID><grant>connect send receive</grant></socket_permission></rules>";
     let text = POLICY.replacen("</rules>", staged, 1);
-    let document = dsp_schema::Policy::parse("shop.xml", text.as_bytes()).unwrap();
-    let policy = Compiled::of(document).unwrap();
-    let mut learner = Learner::new(&policy, "shop.xml", false, Widening::default());
+    let policy = named("shop.xml", text.as_bytes());
+    let mut learner = Learner::new(&policy, Options::default());
     let mut seen = socket("send", "curl", 1);
     seen.reason = "staged-grant".into();
     learner.take(&seen);
-    let made = learner.make(text.as_bytes()).unwrap();
+    let made = learner.make().unwrap();
     assert_eq!(made.proposal.rules.len(), 1);
     let rule = &made.proposal.rules[0];
     assert!(
@@ -252,13 +259,12 @@ fn a_transition_is_learned_only_where_none_tells_processes_apart() {
         (some + &of("", 20), ""),
     ] {
         let text = POLICY.replacen("</rules>", &format!("{rules}</rules>"), 1);
-        let document = dsp_schema::Policy::parse("shop.xml", text.as_bytes()).unwrap();
-        let policy = Compiled::of(document).unwrap();
-        let mut learner = Learner::new(&policy, "shop.xml", false, Widening::default());
+        let policy = named("shop.xml", text.as_bytes());
+        let mut learner = Learner::new(&policy, Options::default());
         [executed(10), executed(20)]
             .iter()
             .for_each(|refusal| learner.take(refusal));
-        let made = learner.make(text.as_bytes()).unwrap();
+        let made = learner.make().unwrap();
         // The control event, which executes another program, is the only one that gets a rule.
         assert_eq!(made.proposal.rules.len(), 1, "{:?}", made.proposal.rules);
         assert!(made.proposal.rules[0].contains("<binary_ScID>till</binary_ScID>"));
@@ -369,6 +375,8 @@ fn gaps_and_enforced_denials_are_counted_and_reported() {
     let report = LearnReport {
         policy: "shop.xml".into(),
         rules: vec![],
+        withheld: vec![],
+        checks: vec![],
         wider: vec![],
         left_out: vec![],
         seen: made.account,
@@ -383,9 +391,15 @@ fn gaps_and_enforced_denials_are_counted_and_reported() {
         assert!(printed.contains(text), "{printed}");
     }
     let policy = policy();
-    let mut learner = Learner::new(&policy, "shop.xml", true, Widening::default());
+    let mut learner = Learner::new(
+        &policy,
+        Options {
+            enforced: true,
+            ..Options::default()
+        },
+    );
     all.iter().for_each(|refusal| learner.take(refusal));
-    let made = learner.make(POLICY.as_bytes()).unwrap();
+    let made = learner.make().unwrap();
     assert!(
         made.proposal.rules[0].contains("connect send"),
         "{:?}",
@@ -534,7 +548,7 @@ proptest! {
         others in proptest::collection::vec(noted(), 40),
         wider in wider(),
     ) {
-        let before = policy();
+        let before = policy().policy;
         let made = learned(&seen, wider);
         let after = &made.proposal.policy;
         let mut learned_of = Vec::new();
@@ -574,18 +588,23 @@ proptest! {
 fn rule_for_a_metadata_service_names_its_address_whatever_the_options() {
     let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive"><zone name="shop" ScID="10"/>
   <allow from="shop" to="outside" tcp="80"/></DSP>"#;
-    let document = dsp_schema::Policy::parse("policy", source.as_bytes()).unwrap();
-    let policy = Compiled::of(document).unwrap();
+    let policy = named("shop.xml", source.as_bytes());
     let wider = Widening {
         ipv4: Some(24),
         ..Widening::default()
     };
-    let mut learner = Learner::new(&policy, "shop.xml", false, wider);
+    let mut learner = Learner::new(
+        &policy,
+        Options {
+            wider,
+            ..Options::default()
+        },
+    );
     learner.take(&Denial {
         path: "wire.test".into(),
         ..fetch("168.63.129.16", 80)
     });
-    let rules = learner.make(source.as_bytes()).unwrap().proposal.rules;
+    let rules = learner.make().unwrap().proposal.rules;
     let [rule] = rules.as_slice() else {
         panic!("{rules:?}")
     };
@@ -599,9 +618,8 @@ fn rule_for_a_metadata_service_names_its_address_whatever_the_options() {
 fn addresses_that_were_looked_up_become_rules_with_names() {
     let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive"><zone name="shop" ScID="10"/>
   <allow from="shop" to="outside" names="*.known.test" tcp="443"/></DSP>"#;
-    let document = dsp_schema::Policy::parse("policy", source.as_bytes()).unwrap();
-    let policy = Compiled::of(document).unwrap();
-    let mut learner = Learner::new(&policy, "shop.xml", false, Widening::default());
+    let policy = named("shop.xml", source.as_bytes());
+    let mut learner = Learner::new(&policy, Options::default());
     for (name, address, port) in [
         ("a.test", "192.0.2.1", 443),
         ("a.test", "2001:db8::1", 443),
@@ -616,7 +634,7 @@ fn addresses_that_were_looked_up_become_rules_with_names() {
             ..fetch(address, port)
         });
     }
-    let rules = learner.make(source.as_bytes()).unwrap().proposal.rules;
+    let rules = learner.make().unwrap().proposal.rules;
     let mut rules = Vec::from_iter(rules.iter().filter_map(|it| it.split(" comment=").next()));
     rules.sort_unstable();
     assert_eq!(

@@ -194,7 +194,7 @@ mod tests {
         learn::{LearnReport, Learner, Widening, remarks},
     };
 
-    use super::*;
+    use crate::learn::Options;
 
     const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive">
   <zone name="ftp" ScID="10"/>
@@ -211,9 +211,14 @@ mod tests {
         ports: &[u32],
         wider: Widening,
     ) -> (String, String) {
-        let policy =
-            Compiled::of(dsp_schema::Policy::parse("p.xml", POLICY.as_bytes()).unwrap()).unwrap();
-        let mut learner = Learner::new(&policy, "p.xml", false, wider);
+        let policy = crate::learn::file_tests::named("p.xml", POLICY.as_bytes());
+        let mut learner = Learner::new(
+            &policy,
+            Options {
+                wider,
+                ..Options::default()
+            },
+        );
         let address = |scid| {
             if scid == OUTSIDE {
                 "192.0.2.9"
@@ -241,12 +246,7 @@ mod tests {
             learner.take(&event);
             learner.take(&event);
         }
-        let report = LearnReport::new(
-            "p.xml",
-            learner.make(POLICY.as_bytes()).unwrap(),
-            wider,
-            false,
-        );
+        let report = LearnReport::new("p.xml", learner.make().unwrap(), wider, false);
         let mut rules = Vec::new();
         report.write_text(&mut rules).unwrap();
         (

@@ -43,6 +43,7 @@ pub const SUITE: Suite = Suite {
         "capture-holds-one-zone-officer-ok-operator-denied" => inspection::capture,
         "nmap-raises-its-alarms-and-ordinary-traffic-none-ok" => alarms::scans,
         "diff-learn-and-unused-work-from-real-flows-ok-and-denied" => policy::tools,
+        "rare-ports-beside-a-busy-one-are-denied-and-learned-ok" => policy::rare_ports,
         "sctp-is-captured-explained-and-learned-ok-and-denied" => sctp::tools,
         "records-outlast-a-killed-manager-and-a-replaced-module-ok-and-denied" => outage::killed_manager,
         // This one stays last.

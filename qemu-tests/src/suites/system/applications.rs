@@ -151,7 +151,7 @@ fn learn(cluster: &mut Cluster) -> TestResult {
     }
     let mut policy = String::new();
     until("both nodes' events", || {
-        let learn = format!("dsictl policy learn --policy {POLICY} --any-node");
+        let learn = format!("dsictl policy learn --policy {POLICY} --any-node --dangerous");
         policy = munster.sh(&learn)?.ok()?.stdout;
         Ok(policy.contains("last-of-munster") && policy.contains("last-of-colby"))
     })?;

@@ -58,7 +58,7 @@ fn inferred(servers: &[Server], existing: Option<&str>) -> (String, Proposal) {
     let describe = |pid: u32, _: &str| Some(servers.get(pid.checked_sub(100)? as usize)?.0.clone());
     let policy = existing.map(compile);
     let inference = inspect(
-        true,
+        (true, true),
         root.path(),
         policy.as_ref(),
         1000,
@@ -96,7 +96,15 @@ fn a_container_may_write_its_writable_bind_mounts_from_the_host() {
         fs::write(path, text).unwrap();
     }
     let describe = |pid, _: &str| (pid == 100).then(|| container("proxy", "nginx"));
-    let inferred = inspect(false, root.path(), None, 1000, |_| None, &describe, &[]);
+    let inferred = inspect(
+        (false, true),
+        root.path(),
+        None,
+        1000,
+        |_| None,
+        &describe,
+        &[],
+    );
     let files = inferred.unwrap().files;
     assert_eq!(
         files.additions[0].xml(""),

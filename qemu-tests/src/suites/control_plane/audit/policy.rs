@@ -7,7 +7,7 @@ use dsi_harness::fault::Failure;
 use dsi_harness::suite::TestResult;
 use dsi_harness::{check, check_eq};
 
-use super::{DB_TCP, DB_UDP, POLICY_FILE, allowed, control, denied, machines, serve};
+use super::{DB_TCP, DB_UDP, GUEST, POLICY_FILE, allowed, control, denied, machines, serve};
 use crate::support::policies::until;
 use crate::support::traffic::V4;
 
@@ -85,6 +85,31 @@ fn with_broad_policy(cluster: &Cluster) -> TestResult {
     traffic()?;
     denied([colby, munster], SHOP, &["tcp-client", "--to", &spare])?;
     server.stop()?;
+    Ok(())
+}
+
+/// Sends to five ports once, each in the middle of a flood to another port that has used up the budget for events.
+const FLOOD: &str = "
+import contextlib, socket
+s = socket.socket(type=socket.SOCK_DGRAM)
+for rare in range(7001, 7006):
+    for port in [7000] * 3000 + [rare]:
+        with contextlib.suppress(OSError):
+            s.sendto(b'x', ('10.77.0.3', port))";
+
+pub(super) fn rare_ports(cluster: &mut Cluster) -> TestResult {
+    let ([colby, ..], control) = (machines(cluster)?, control(cluster)?);
+    let flood = [
+        "dsictl", "run", "--scid", GUEST, "--", "python3", "-c", FLOOD,
+    ];
+    colby.run(&flood)?.ok()?;
+    let mut rules = String::new();
+    let waited = until("all six ports to be learned", || {
+        let learn = ["policy", "learn", "--enforced", "--zone", "guest"];
+        rules = control.dsictl(cluster, &learn)?.ok()?.stdout;
+        Ok(rules.contains(r#"udp="7000-7005""#))
+    });
+    check!(waited.is_ok(), "{waited:?}: {rules}");
     Ok(())
 }
 

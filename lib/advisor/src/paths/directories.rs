@@ -17,9 +17,6 @@ const SHARED: &str = "/ /dev /dev/mqueue /dev/shm /etc /etc/opt /etc/pki /etc/pk
     /root /run/secrets /run/systemd /run/user /tmp /usr /usr/local /usr/local/etc /usr/local/share /usr/share /var /var/backups /var/lib/misc \
     /var/lib/systemd /var/local /var/log/journal /var/mail /var/spool/mail /var/tmp /var/www";
 
-/// How the names in /dev of disks and of memory begin.
-const RAW_DEVICES: &str = "dm- kmem loop md mem mmcblk nbd nvme port sd sg vd xvd";
-
 /// The last words in the names of files that hold keys or passwords.
 const SECRET_ENDINGS: &str = "env jks key keytab p12 passwd password pem pfx secret token";
 
@@ -43,24 +40,20 @@ pub(crate) fn own_directory(path: &FilePath) -> Option<FilePath> {
     own.filter(|it| !is_shared(it))
 }
 
-/// Whether a path is a user's home directory itself.
-pub(crate) fn is_home_directory(path: &FilePath) -> bool {
-    path.parent().is_some_and(|it| it.as_bytes() == b"/home")
+/// The directory that holds the whole application that a path belongs to, wherever applications are usually put.
+pub(crate) fn application_directory(path: &FilePath) -> Option<FilePath> {
+    let names: Vec<&[u8]> = components(path.as_bytes()).collect();
+    let depth = match names[..] {
+        [b"opt" | b"srv", _, _, ..] => 2,
+        [b"home", _, _, _, ..] | [b"var", b"www", _, _, ..] => 3,
+        _ => return own_directory(path),
+    };
+    path.ancestors().nth(names.len() - depth)
 }
 
-/// The directory of a user's home that holds their mail, if a path is in it. Its folders and indexes come and go.
-pub(crate) fn mail_directory(path: &FilePath) -> Option<FilePath> {
-    path.ancestors().find(|it| {
-        let names: Vec<&[u8]> = components(it.as_bytes()).collect();
-        matches!(names[..], [b"home", _, b"mail" | b"Maildir"])
-    })
-}
-
-/// The directory of one of certbot's certificates, if a path is in it. Each renewal adds files with new names.
-pub(crate) fn certificate_directory(path: &FilePath) -> Option<FilePath> {
-    let above = path.parent()?.parent()?;
-    path.parent()
-        .filter(|_| above.as_bytes() == b"/etc/letsencrypt/archive")
+/// The number of names in a path.
+pub(crate) fn depth(path: &FilePath) -> usize {
+    components(path.as_bytes()).count()
 }
 
 /// Whether a file's name suggests a key or a password. Those of other services may lie beside it.
@@ -78,7 +71,6 @@ pub(crate) fn readable_directory(path: &FilePath, zone: &str) -> Option<FilePath
     let names: Vec<&[u8]> = components(path.as_bytes()).collect();
     let is_zones = |name: &[u8]| zone.split(['-', '_']).next().map(str::as_bytes) == Some(name);
     let depth = match names[..] {
-        _ if certificate_directory(path).is_some() => 4,
         [b"var", b"www", _, _, ..] => 3,
         [b"etc", name, _, ..] if is_zones(name) => 2,
         [b"boot" | b"dev" | b"etc" | b"root" | b"sys", ..] => return None,
@@ -88,7 +80,7 @@ pub(crate) fn readable_directory(path: &FilePath, zone: &str) -> Option<FilePath
         _ => return None,
     };
     let directory = path.ancestors().nth(names.len() - depth)?;
-    (!is_shared(&directory) && hazard(&directory, FileRole::Write).is_none()).then_some(directory)
+    (!is_shared(&directory) && directory.hazard(FileRole::Write).is_none()).then_some(directory)
 }
 
 /// The last name in a path.
@@ -100,16 +92,6 @@ pub(crate) fn file_name(path: &FilePath) -> String {
 pub(crate) fn area(path: &FilePath) -> Option<Area> {
     let found = AREAS.iter().find(|(area, _)| path.is_within(area));
     found.map(|(_, area)| *area)
-}
-
-/// Why a path must not be granted without a warning.
-pub(crate) fn hazard(path: &FilePath, role: FileRole) -> Option<&'static str> {
-    let name = path.as_bytes().strip_prefix(b"/dev/").unwrap_or_default();
-    let is_raw = RAW_DEVICES
-        .split(' ')
-        .any(|it| name.starts_with(it.as_bytes()));
-    let raw = is_raw.then_some("it is a disk or memory, where no file rule applies");
-    path.hazard(role).or(raw)
 }
 
 /// What to do about a file that a service replaces through a temporary name in a shared directory.
