@@ -103,6 +103,8 @@ check-programs: ## run unmodified Redis, nginx and PostgreSQL under load, each i
 check-services: ## run Debian's services with their stock units on full machines, confined by one short policy
 check-first-month: ## take a mail server, Compose, keepalived, and PHP, Java, Node.js and Python services from infer to enforcing, and replay known surprises
 check-first-month: suites = applications runtimes surprises
+check-deployed: ## take ten applications without a recipe from infer to enforcing, and through an upgrade, a renewed certificate and a new month
+check-deployed: suites = deployed deployed-more
 check-confinement: ## look for ways out of a confined zone with systemd, NFS, btrfs, FUSE and Docker on a full machine
 check-selinux: ## with SELinux enforcing: DSI's domains and its reports of denials, then the tutorial, services and containers
 check-selinux: export DSI_SELINUX = 1

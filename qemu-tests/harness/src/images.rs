@@ -141,6 +141,7 @@ impl Images {
             [true, false] if self.is_arm64() => {
                 self.base = made_by("guests/machine-image", &["arm64"])?
             }
+            [true, _] if needs.contains(&Need::Deployed) => self.base = machine("deployed")?,
             [true, true] => self.base = machine("applications")?,
             [true, false] => self.base = machine("plain")?,
             [false, true] => self.programs = Some(made_by("guests/programs", &[])?),

@@ -28,6 +28,8 @@ pub enum Need {
     Timers,
     /// A full Debian machine as every node's root filesystem, and the files of `qemu-tests/guest/services`.
     Machine,
+    /// With [`Need::Machine`], the machine has the applications of `qemu-tests/guest/deployed-packages` instead.
+    Deployed,
     /// The programs of Kubernetes and the files of `qemu-tests/guest/kubernetes`, in `/opt/kubernetes`.
     Kubernetes,
     /// `dsi-fill-store`, which adds synthetic nodes to a server's store.

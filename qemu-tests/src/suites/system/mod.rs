@@ -6,6 +6,7 @@ pub mod boot;
 pub mod comparison;
 pub mod confinement;
 pub mod containers;
+pub mod deployed;
 pub mod deputies;
 pub mod dkms;
 pub mod docker;
