@@ -3,6 +3,7 @@
 //! system, which may not answer.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet, VecDeque},
     ffi::OsStr,
     fs::{self, Metadata},
@@ -35,7 +36,8 @@ pub struct FileScan {
     /// Whether the file system at each of this machine's mount points is local.
     mounts: BTreeMap<PathBuf, bool>,
     max_entries: usize,
-    end: Instant,
+    /// The time that further walks may take.
+    time: Cell<Duration>,
 }
 
 /// The path that has these bytes.
@@ -58,7 +60,7 @@ impl FileScan {
                 .map(|it| (path_of(it.point().as_bytes()), is_local(it.kind)))
                 .collect(),
             max_entries: MAX_ENTRIES,
-            end: Instant::now() + MAX_TIME,
+            time: Cell::new(MAX_TIME),
         }
     }
 
@@ -135,7 +137,19 @@ impl FileScan {
     ///
     /// # Errors
     /// The walk has stopped early, because of a limit or an unreadable directory.
-    pub fn walk(&self, top: &Path, mut visit: impl FnMut(&Path, &Metadata)) -> io::Result<()> {
+    pub fn walk(&self, top: &Path, visit: impl FnMut(&Path, &Metadata)) -> io::Result<()> {
+        let end = Instant::now() + self.time.get();
+        let result = self.walk_until(end, top, visit);
+        self.time.set(end.saturating_duration_since(Instant::now()));
+        result
+    }
+
+    fn walk_until(
+        &self,
+        end: Instant,
+        top: &Path,
+        mut visit: impl FnMut(&Path, &Metadata),
+    ) -> io::Result<()> {
         let (mut pending, mut count) = (VecDeque::new(), 0);
         let mut examine = |path: PathBuf, pending: &mut VecDeque<_>| {
             count += 1;
@@ -143,7 +157,7 @@ impl FileScan {
                 let most = self.max_entries;
                 return Err(io::Error::other(format!("it has more than {most} files")));
             }
-            if Instant::now() >= self.end {
+            if Instant::now() >= end {
                 return Err(io::Error::other("the time is up"));
             }
             if let Some(outer) = self.local(&path)
@@ -188,7 +202,7 @@ mod tests {
             mounts: [(root.join("data/nfs"), false)].into(),
             root,
             max_entries: 9,
-            end: Instant::now() + Duration::from_secs(600),
+            time: Cell::new(Duration::from_secs(600)),
         };
         (top, scan)
     }
@@ -228,7 +242,7 @@ mod tests {
         assert_eq!(walk(&scan), ("/data /data/a /data/a/b".into(), true));
         scan.max_entries = 3;
         assert_eq!(walk(&scan), ("/data /data/a".into(), false));
-        scan.end = Instant::now();
+        scan.time.set(Duration::ZERO);
         assert_eq!(walk(&scan), (String::new(), false));
     }
 }

@@ -217,6 +217,11 @@ fn names_that_change_are_replaced_by_their_directory() {
             "write /var/www/blog/index.php",
         ),
         (
+            "write inode_mkdir /var/lib/wiki/data/cache/4",
+            "write /var/lib/wiki/data/pages/a",
+            "write /var/lib/wiki/lib/plugins/a.php",
+        ),
+        (
             "write inode_create /data/shop/invoices/2027-01/a.pdf",
             "write /data/shop/invoices/2027-02/b.pdf",
             "write /data/shop/a",

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tells the directories that the whole system shares from those of one service, for the paths that are proposed.
 
+use std::{collections::HashSet, sync::LazyLock};
+
 use dsi_engine::{
     files::{AREAS, Area, components},
     image::FileRole,
@@ -26,7 +28,14 @@ fn is_among(path: &FilePath, list: &str) -> bool {
 
 /// Whether a directory holds the files of many services, so that no zone should get all of it.
 pub(crate) fn is_shared(path: &FilePath) -> bool {
-    is_among(path, HOMES) || is_among(path, SHARED)
+    static ALL: LazyLock<HashSet<&[u8]>> = LazyLock::new(|| {
+        HOMES
+            .split(' ')
+            .chain(SHARED.split(' '))
+            .map(str::as_bytes)
+            .collect()
+    });
+    ALL.contains(path.as_bytes())
 }
 
 /// The entry of a directory such as /var/lib or /run that a path is in. In /opt, where that entry also holds programs, it

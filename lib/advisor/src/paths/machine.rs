@@ -29,6 +29,7 @@ pub(crate) struct Machine<'s> {
     scan: &'s FileScan,
     code: RefCell<HashMap<FilePath, Rc<Code>>>,
     users: RefCell<HashMap<FilePath, usize>>,
+    marked: RefCell<HashMap<(FilePath, *const Names), bool>>,
 }
 
 impl<'s> Machine<'s> {
@@ -37,6 +38,7 @@ impl<'s> Machine<'s> {
             scan,
             code: RefCell::default(),
             users: RefCell::default(),
+            marked: RefCell::default(),
         }
     }
 
@@ -62,11 +64,14 @@ impl<'s> Machine<'s> {
     }
 
     /// Whether a directory has a file with one of these names.
-    pub(super) fn has_marker(&self, directory: &FilePath, markers: &Names) -> bool {
-        let directory = path_of(directory.as_bytes());
-        markers
-            .iter()
-            .any(|it| self.scan.metadata(&directory.join(it)).is_some())
+    pub(super) fn has_marker(&self, directory: &FilePath, markers: &'static Names) -> bool {
+        let look = || {
+            let directory = path_of(directory.as_bytes());
+            let has = |name: &str| self.scan.metadata(&directory.join(name)).is_some();
+            has("") && markers.iter().any(has)
+        };
+        let key = (directory.clone(), std::ptr::from_ref(markers));
+        *self.marked.borrow_mut().entry(key).or_insert_with(look)
     }
 
     pub(super) fn code_in(&self, top: &FilePath) -> Rc<Code> {

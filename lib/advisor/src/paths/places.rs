@@ -201,8 +201,9 @@ impl<'m> Places<'m> {
         );
         found.extend(lasting(path, usage.pid));
         let data = data_directories(path).find(|it| !self.is_application(it));
+        // An application with a directory for its data has other things beside it, such as plugins.
+        let likely = own.filter(|_| data.is_none()).into_iter().chain(parent);
         found.extend(data.map(|it| (it, Need::Numbered)));
-        let likely = own.into_iter().chain(parent);
         found.extend(
             likely
                 .filter(|it| {

@@ -1,4 +1,4 @@
-# shellcheck shell=sh
+# shellcheck shell=sh disable=SC2034
 # usage: sh -e run.sh STEP APPLICATION...
 # Each application has a file here that is named after its unit. It sets `data`, a directory that no other application may
 # use, and `user` and `port` if it has a certificate. It defines the steps `set_up`, `use` and `upgrade`.

@@ -114,7 +114,7 @@ fn confine(cluster: &mut Cluster) -> TestResult {
     )?;
     wait_connected(munster, "munster")?;
     // The tests' agent stands for the administrator's shell, so it stays in `default`.
-    let infer = "dsictl policy infer | grep -v dsi-agent.service > policy.xml";
+    let infer = "dsictl policy infer --all | grep -v dsi-agent.service > policy.xml";
     run(munster, infer)?;
     apply(munster, "/root/policy.xml")?;
     run(munster, "systemctl restart nginx memcached")?;

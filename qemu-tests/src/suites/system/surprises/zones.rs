@@ -132,7 +132,7 @@ pub fn agents(cluster: &mut Cluster) -> TestResult {
             &format!("echo '{command}; echo exit $?' | socat -t 500 - UNIX:/run/agent.sock"),
         )
     };
-    through_agent("dsictl policy infer")?
+    through_agent("dsictl policy infer --all")?
         .says(r#"unit="nginx.service""#)?
         .says_not(r#"agent.service"/>"#)?;
     let apply = write(munster, "enforcing", &zone("agent.service"))?;
