@@ -86,6 +86,7 @@ pub const SLOW: &[&str] = &[
     "attack/sctp-forged-and-replayed-denied-copy-ok",
     "audit/flows-are-filtered-and-followed-ok",
     "audit/nmap-raises-its-alarms-and-ordinary-traffic-none-ok",
+    "audit/rare-ports-beside-a-busy-one-are-denied-and-learned-ok",
     "audit/sctp-is-captured-explained-and-learned-ok-and-denied",
     "comparison/half-a-cluster-denied-before-and-after-ok",
     "devices/ipsec-in-udp-other-denied-app-ok",

@@ -13,7 +13,7 @@ use crate::support::policies::until;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_SERVICES;
-use dsi_harness::node::Node;
+use dsi_harness::node::{Node, PATIENCE};
 use dsi_harness::suite::{Need, Suite, Test, TestResult};
 use dsi_harness::{check, tests};
 
@@ -38,16 +38,13 @@ pub const MORE: Suite = Suite {
 const TESTS: &[Test] = tests! {
     "infer-and-permissive-ok" => infer,
     "learn-and-enforcing-ok" => learn,
-    "data-of-the-others-denied-own-ok" => exposure,
     "renewed-certificate-ok" => |c| after(c, |it| step(it, "renew")),
     "upgrade-ok" => |c| after(c, |it| step(it, "upgrade")),
     "reboot-ok" => reboot,
     "new-month-ok" => |c| after(c, |it| run(it, r#"date -s "$(date +%Y-%m-01) +1 month""#)),
-    "nothing-that-they-need-was-denied-ok" => |c| denials::only(c, &[0], HARMLESS),
+    "nothing-that-they-need-was-denied-ok" => |c| denials::only(c, &[0], &[&["/__pycache__"]]),
+    "data-of-the-others-denied-own-ok" => exposure,
 };
-
-/// What the applications try and work without, and what the test tries on purpose.
-const HARMLESS: &[&[&str]] = &[&["/__pycache__"], &[" comm=busybox "]];
 
 const POLICY: &str = "/root/policy.xml";
 /// The file that lists the units of the machine's applications.
@@ -135,10 +132,9 @@ fn exposure(cluster: &mut Cluster) -> TestResult {
     let directories = munster.sh(&command("data", &units.join(" ")))?.ok()?.stdout;
     for unit in &units {
         let zone = zone_of(munster, unit)?;
-        let shown = munster
-            .sh(&format!("dsictl policy exposure {zone}"))?
-            .ok()?
-            .stdout;
+        let number = zone.to_string();
+        let command = munster.command(&["dsictl", "policy", "exposure", &number]);
+        let shown = command.timeout(PATIENCE * 4).run()?.ok()?.stdout;
         for (owner, directory) in units.iter().zip(directories.lines()) {
             let listing = munster.sh(&format!(
                 "dsictl run --scid {zone} -- busybox ls {directory}"

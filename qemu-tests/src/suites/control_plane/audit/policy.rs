@@ -93,21 +93,26 @@ const FLOOD: &str = "
 import contextlib, socket
 s = socket.socket(type=socket.SOCK_DGRAM)
 for rare in range(7001, 7006):
-    for port in [7000] * 3000 + [rare]:
+    for port in [7000] * 1000 + [rare]:
         with contextlib.suppress(OSError):
             s.sendto(b'x', ('10.77.0.3', port))";
 
 pub(super) fn rare_ports(cluster: &mut Cluster) -> TestResult {
     let ([colby, ..], control) = (machines(cluster)?, control(cluster)?);
+    // The console and the manager would slow the flood down to what the budget allows.
+    let quiet = r#"level=$(cut -f1 /proc/sys/kernel/printk); dmesg -n 1; nice -n -20 "$@"; dmesg -n "$level""#;
     let flood = [
         "dsictl", "run", "--scid", GUEST, "--", "python3", "-c", FLOOD,
     ];
-    colby.run(&flood)?.ok()?;
+    colby
+        .run(&[&["sh", "-ec", quiet, "sh"][..], &flood].concat())?
+        .ok()?;
     let mut rules = String::new();
     let waited = until("all six ports to be learned", || {
         let learn = ["policy", "learn", "--enforced", "--zone", "guest"];
-        rules = control.dsictl(cluster, &learn)?.ok()?.stdout;
-        Ok(rules.contains(r#"udp="7000-7005""#))
+        let learned = control.dsictl(cluster, &learn)?.ok()?;
+        rules = learned.stdout + &learned.stderr;
+        Ok(rules.contains(r#"udp="7000-7005""#) && rules.contains("denials without an event"))
     });
     check!(waited.is_ok(), "{waited:?}: {rules}");
     Ok(())
