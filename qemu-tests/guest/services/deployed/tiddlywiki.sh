@@ -14,4 +14,8 @@ use() {
     "https://127.0.0.1:$port/recipes/default/tiddlers/Note$stamp" && grep "t$stamp" "$data/tiddlers/Note$stamp.tid"
 }
 
-upgrade() { npm install --global --offline --no-audit "$kept"/tiddlywiki-*.tgz; }
+# Every file is replaced, as by `npm install --global`, which is too slow for an emulated processor.
+upgrade() {
+  cd /usr/local/lib/node_modules && tar -xzf "$kept"/tiddlywiki-*.tgz && mv tiddlywiki /var/tmp && mv package tiddlywiki &&
+    chmod +x tiddlywiki/tiddlywiki.js
+}
