@@ -4,8 +4,8 @@ user=root port=5222 start_tls='-starttls xmpp' data=/var/lib/prosody
 
 import() {
   rm -f /etc/prosody/certs/localhost.*
-  ln -sfn prosody "$live/localhost"
-  prosodyctl --root cert import localhost "$live"
+  # The other applications' certificates are for localhost too.
+  prosodyctl --root cert import localhost "$live/prosody"
 }
 
 set_up() {
