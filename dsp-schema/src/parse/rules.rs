@@ -203,7 +203,7 @@ impl Reader<'_> {
                 span: value.span.clone(),
             };
             let code = self.keyword(&word, "warning to accept", &ACCEPTABLE)?;
-            // These warnings are for whoever signs the policy, and not for the part's author.
+            // These warnings are for the policy's signer, and not for the part's author.
             if self.part != 0 && ["foreign-data", "way-out"].contains(&code) {
                 return self.none(
                     Problem::not_delegated(&format!("accepting {code}")),

@@ -36,7 +36,7 @@ const FOREIGN: &str =
 const OWN_SOURCE: &str = "the zone can change the application's source there";
 const ALL_IPC: &str = "it opens the shared memory and System V objects of all zones";
 pub(super) const OWN_CODE: &str =
-    "the zone can write there, so whoever takes it over can run any program in it";
+    "the zone can write there, so an attacker who controls it can run any program in it";
 pub(super) const OTHERS_CODE: &str =
     "another zone can write there, and so choose what this zone runs";
 
