@@ -22,8 +22,17 @@ service() {
     >"/etc/systemd/system/$unit.service"
 }
 
-# Repeats a command until it succeeds. The test has the deadline.
-eventually() { until "$@"; do systemctl is-failed "$unit" && exit 1; sleep 5; done; }
+# Polls a command until it succeeds, the unit has failed, or ten minutes have passed.
+eventually() {
+  deadline=$(($(date +%s) + 600))
+  until "$@"; do
+    if systemctl is-failed "$unit" || [ "$(date +%s)" -ge "$deadline" ]; then
+      echo "$unit: '$*' did not succeed" >&2
+      exit 1
+    fi
+    sleep 5
+  done
+}
 
 # talk TEXT OPTION...: sends standard input to the application's port, and succeeds once the answer has the text.
 talk() {
