@@ -74,7 +74,7 @@ pub(crate) fn denial(denial: &Denial<'_>) {
     let source = proven(denial.reason, denial.source);
     let kind = kind(denial, source);
     let is_first = denial.heard && is_first(denial, source, kind);
-    let (is_logged, is_sent) = sys::admit(origin(source), kind, denial.heard, is_first);
+    let (is_logged, is_sent) = sys::admit(origin(source), kind, [true, denial.heard], is_first);
     if !is_logged {
         counters::add(Event::LineHeld);
     }
@@ -83,6 +83,18 @@ pub(crate) fn denial(denial: &Denial<'_>) {
     }
     if is_logged || is_sent {
         report(denial, is_logged, is_sent);
+    }
+}
+
+/// Sends an event about an allowed access, within the limits for events. It is not written to the
+/// kernel log, and takes nothing from the budget for the first denial of each access.
+pub(crate) fn activity(access: &Denial<'_>) {
+    let source = access.source;
+    let (_, is_sent) = sys::admit(origin(source), kind(access, source), [false, true], false);
+    if is_sent {
+        report(access, false, true);
+    } else {
+        counters::add(Event::EventHeld);
     }
 }
 

@@ -9,7 +9,7 @@
 use crate::netlink::transfer;
 use crate::state::{
     associations, files, hosts, launch, levels, nodes, objects, owners, policy, program_signer,
-    records, signers, sockets, tasks, transport, udp,
+    quarantine, records, signers, sockets, tasks, transport, udp,
 };
 use crate::sys::handover::{kind, Record, Sink, Table};
 use crate::{audit, counters, sys};
@@ -41,6 +41,7 @@ pub(crate) fn export_settings(sink: &mut Sink) -> Result {
     signers::export(sink);
     program_signer::export(sink);
     files::export(sink);
+    quarantine::export(sink)?;
     policy::export(sink);
     levels::export(sink);
     transport::export(sink);
@@ -97,6 +98,7 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
         kind::PROGRAM_SIGNER => program_signer::set(record.bytes)?,
         kind::LINKS => files::import(record.bytes)?,
         kind::POLICY => policy::import(record).map_err(|it| it.errno())?,
+        kind::QUARANTINE => quarantine::set(record.bytes).map(drop).map_err(|it| it.errno())?,
         kind::LEVELS => levels::import(record),
         kind::TRANSPORT | kind::VERIFIED => transport::import(record)?,
         kind::HOST => hosts::import(record).map_err(|it| it.errno())?,

@@ -26,7 +26,7 @@ use crate::state::{
     keys::Key,
     networks::{Kind, List},
     nodes::{self, Map, NodeSet, MOST_ADDRESSES},
-    policy, program_signer, signers, transport,
+    policy, program_signer, quarantine, signers, transport,
 };
 use crate::sys::{
     addrs, cms,
@@ -59,6 +59,7 @@ struct Shared;
 impl Drop for Shared {
     fn drop(&mut self) {
         policy::clear();
+        quarantine::clear();
         hosts::clear();
         signers::clear();
         program_signer::clear();
@@ -201,6 +202,14 @@ fn config_set(request: &Request<'_>) -> Result<(), Refusal> {
     }
     let is_guard_new = guards && policy::guard_metadata();
     if phase.is_some_and(policy::set_phase) || snid.is_some() || is_guard_new {
+        revoke::revoke_forbidden();
+    }
+    Ok(())
+}
+
+/// `quarantine-set`.
+fn quarantine_set(request: &Request<'_>) -> Result<(), Refusal> {
+    if quarantine::set(request.bytes(attr::quarantine::ZONES).unwrap_or_default())? {
         revoke::revoke_forbidden();
     }
     Ok(())

@@ -127,7 +127,8 @@ refusals! {
     @quiet NotAdoptable => EBUSY, 0, "only a process in the default zone without MPTCP sockets can be adopted";
     @quiet Traced => EBUSY, 0, "the process is being traced or profiled: detach strace, gdb or perf first";
 
-    @quiet Levels => EINVAL, 0, "send a level from 0 to 3, and at most 64 pairs of a ScID and a level";
+    @quiet Levels => EINVAL, 0, "send a level from 0 to 4, and at most 64 pairs of a ScID and a level";
+    Quarantine => EINVAL, 0, "send at most 4096 pairs of a ScID above 2 and a SnID, or 0 for all nodes";
     @quiet CaptureTarget => EINVAL, 0, "specify a ScID from 2 on, and the port of a netlink socket";
     @quiet CaptureRunning => EBUSY, 0, "another capture is running on this node: wait for its end";
 

@@ -16,12 +16,13 @@ pub(crate) mod planted;
 pub(crate) mod shared;
 pub(crate) mod strict;
 
-use super::{Refused, Verdict};
+use super::{activity, Refused, Verdict};
 use crate::engine::files::{Access, Area, Change, Closure, FileMode, Request};
 use crate::engine::ScId;
-use crate::state::{files, followed, policy, tasks};
+use crate::state::{files, followed, policy, quarantine, tasks};
 use crate::sys::files::{self as sys, Dentry, Room};
 use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::task::Program;
 use check::{check_in_zone, is_checked, record, Check};
 use object::{Ordinary, Unchecked, Use};
 
@@ -70,7 +71,13 @@ pub(crate) fn is_known_open(
     if !view.is_current_at(device, words) || followed::planter().is_some() {
         return false;
     }
+    if access == Access::Write && activity::is_recorded(zone, held) {
+        return false;
+    }
     let at = view.places.at(&view.rules.tree, device, words);
+    if !quarantine::get(held).is_empty() && check::quarantine_of(view, zone, &at, &Ordinary(file, held), held).is_some() {
+        return false;
+    }
     let request = Request::new(zone, access, policy::moment());
     at.allows(request, &Ordinary(file, held))
         .map(|rule| record(view, rule))
@@ -102,6 +109,17 @@ pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
             false => Ok(()),
         }
     })
+}
+
+/// Records an exec for the audit level `activity`. A script is named as the process has named it,
+/// and any other program by its real path.
+#[cold]
+pub(super) fn record_exec(ends: [ScId; 2], program: &Program<'_>, hook: &'static str, held: &Held<'_>) {
+    let record = |path: &[u8]| activity::record_exec(ends, path, hook);
+    match files::view(held).filter(|_| program.interpreter().is_none()) {
+        Some(view) => Check::of(ends[1], view, hook, held).with_path(program.image().file().dentry(), record),
+        None => record(program.path()),
+    }
 }
 
 /// Decides whether the process may read or clear the kernel log. The rule for `/dev/kmsg` applies,

@@ -6,6 +6,7 @@
 //! denial into an errno.
 #![forbid(unsafe_code)]
 
+mod activity;
 pub(crate) mod files;
 pub(crate) mod packets;
 pub(crate) mod processes;
@@ -146,6 +147,12 @@ const NO_FLOW: Flow = {
 #[cold]
 fn report_denial(decision: Decision, context: &AuditContext<'_>, may_notify: bool) {
     counters::add_refusal(decision.reason, !decision.permit);
+    describe(decision, context, may_notify, audit::denial);
+}
+
+/// Describes a decision and the running process to `report`.
+#[inline(always)]
+fn describe(decision: Decision, context: &AuditContext<'_>, may_notify: bool, report: fn(&Denial<'_>)) {
     // Record the details of the running process for the manager's reports. A denied packet does not
     // need this, because its process was recorded when it made the socket call.
     if may_notify && context.class != Class::Network {
@@ -161,7 +168,7 @@ fn report_denial(decision: Decision, context: &AuditContext<'_>, may_notify: boo
         Object::Flow(flow) => (*flow, &[][..]),
         Object::Path(path) | Object::File(path) => (NO_FLOW, path),
     };
-    audit::denial(&Denial {
+    report(&Denial {
         enforced: !decision.permit,
         reason: decision.reason,
         class: match context.object {
@@ -239,6 +246,16 @@ fn refuse(policy: Option<&Policy<'_>>, reason: Reason) -> Decision {
         Some(policy) => policy.refuse(reason),
         None if params::enrolled() => Decision::refused(reason, 0),
         None => Decision::PERMIT,
+    }
+}
+
+/// Returns the refusal for a zone that is in quarantine on this node, and otherwise a permit.
+#[inline(always)]
+fn unless_quarantined(policy: Option<&Policy<'_>>, zone: ScId) -> Decision {
+    if policy.is_some_and(|policy| policy.is_quarantined(zone, nodes::own())) {
+        crate::engine::quarantine::REFUSAL
+    } else {
+        Decision::PERMIT
     }
 }
 

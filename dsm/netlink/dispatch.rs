@@ -72,6 +72,7 @@ fn run(operation: u8, request: &Request<'_>) -> Result<(), Refusal> {
     match operation {
         operation::STATUS_GET => call(status::get, request),
         operation::CONFIG_SET => call(super::config_set, request),
+        operation::QUARANTINE_SET => call(super::quarantine_set, request),
         operation::SIGNERS_SET => call(super::signers_set, request),
         operation::NODE_RELEASE => call(super::node_release, request),
         operation::POLICY_BEGIN => call(super::policy_begin, request),

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The recording levels, which select the network flows that the module reports to the manager.
+//! The recording levels, which select the flows and the activity that the module reports to the manager.
 //! While the levels are being changed, a reader may see a mix of old and new ones. That is
 //! harmless, because no access decision depends on them.
 
@@ -8,13 +8,27 @@ use crate::engine::records::{Level, MAX_ZONE_LEVELS};
 use crate::engine::ScId;
 use crate::sys::handover::{kind, Record, Sink};
 use crate::sys::sync::lock;
-use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::prelude::*;
 
 static DEFAULT: AtomicU32 = AtomicU32::new(Level::Flows as u32);
 /// The zones that override the node's level of flow recording, each stored as `ScID << 32 | level`.
 /// A zero ends the list.
 static ZONES: [AtomicU64; MAX_ZONE_LEVELS] = [const { AtomicU64::new(0) }; MAX_ZONE_LEVELS];
+/// Whether any level is [`Level::Activity`].
+static HAS_ACTIVITY: AtomicBool = AtomicBool::new(false);
+
+/// Whether the activity of any zone is recorded. Any context.
+#[inline(always)]
+pub(crate) fn has_activity() -> bool {
+    HAS_ACTIVITY.load(Ordering::Relaxed)
+}
+
+fn note_activity() {
+    let zones = ZONES.iter().map(|zone| zone.load(Ordering::Relaxed) as u32);
+    let mut levels = zones.chain([DEFAULT.load(Ordering::Relaxed)]);
+    HAS_ACTIVITY.store(levels.any(|level| level == Level::Activity as u32), Ordering::Relaxed);
+}
 
 /// Returns the level of recording for traffic between two zones: the higher of the levels set for
 /// these zones, or the node's default level if neither zone has one. Any context.
@@ -58,6 +72,7 @@ pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
     for zone in &ZONES {
         zone.store(words.next().unwrap_or(0), Ordering::Relaxed);
     }
+    note_activity();
     // Invalidate the cached verdicts, because each also stores whether the traffic that it allows
     // is recorded.
     super::changed();
@@ -82,4 +97,5 @@ pub(crate) fn import(record: &Record<'_>) {
     for (zone, word) in ZONES.iter().zip(record.words.iter().skip(1)) {
         zone.store(*word, Ordering::Relaxed);
     }
+    note_activity();
 }

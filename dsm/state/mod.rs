@@ -23,6 +23,7 @@ pub(crate) mod paths;
 mod pods;
 pub(crate) mod policy;
 pub(crate) mod program_signer;
+pub(crate) mod quarantine;
 pub(crate) mod records;
 pub(crate) mod signers;
 mod snid_map;

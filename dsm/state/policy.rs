@@ -3,12 +3,13 @@
 //! The active policy. Hooks read it under RCU, without locks or allocation. A new policy replaces
 //! it atomically, and only after it has been fully verified.
 
-use super::{files, nodes, signers};
+use super::{files, nodes, quarantine, signers};
 use crate::engine::{release::Release, Image, Mode, Moment, Phase, Policy, PolicyMeta, ScId, SnId};
 use crate::refusal::Refusal;
 use crate::sys::handover::{kind, Record, Sink};
 use crate::sys::sync::lock::{self, Guarded};
-use crate::sys::sync::{ptrmap::Held, rcu::RcuCell};
+use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::sync::rcu::RcuCell;
 use crate::sys::{clock, hosts, params, revoke::Stay, transit};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
@@ -35,6 +36,15 @@ struct InForce {
     epoch: u64,
     /// The zones whose node matters to a rule between zones, sorted. `None` if they are too many.
     told_apart: Option<KVVec<ScId>>,
+}
+
+impl InForce {
+    #[inline(always)]
+    fn view<'a>(&'a self, held: &'a Held<'_>) -> Policy<'a> {
+        Policy::from_validated(&self.image, &self.meta)
+            .at(moment())
+            .under(quarantine::get(held))
+    }
 }
 
 /// The most zones in [`InForce::told_apart`].
@@ -103,11 +113,8 @@ pub(crate) fn guard_metadata() -> bool {
 /// not sleep.
 #[inline]
 pub(crate) fn with<R>(f: impl FnOnce(Option<&Policy<'_>>, u64) -> R) -> R {
-    IN_FORCE.with(|in_force| match in_force {
-        Some(in_force) => {
-            let policy = Policy::from_validated(&in_force.image, &in_force.meta).at(moment());
-            f(Some(&policy), in_force.epoch)
-        }
+    ptrmap::read(|held| match IN_FORCE.get(held) {
+        Some(in_force) => f(Some(&in_force.view(held)), in_force.epoch),
         None => f(None, 0),
     })
 }
@@ -115,8 +122,14 @@ pub(crate) fn with<R>(f: impl FnOnce(Option<&Policy<'_>>, u64) -> R) -> R {
 /// Returns the active policy, if there is one. Any context.
 #[inline(always)]
 pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
-    let in_force = IN_FORCE.get(held)?;
-    Some(Policy::from_validated(&in_force.image, &in_force.meta).at(moment()))
+    Some(IN_FORCE.get(held)?.view(held))
+}
+
+/// Whether a zone is in quarantine on this node. Any context.
+#[inline(always)]
+pub(crate) fn is_quarantined(zone: ScId, held: &Held<'_>) -> bool {
+    !quarantine::get(held).is_empty()
+        && get(held).is_some_and(|policy| policy.is_quarantined(zone, nodes::own()))
 }
 
 /// Whether a rule between zones may depend on the node that this zone sends from. Any context.

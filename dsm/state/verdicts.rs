@@ -7,7 +7,7 @@
 //!
 //! All accounts of a class share their entries, so that thousands of them do not evict each other.
 //! Two different accounts of one class keep their own ScIDs, because the class at both ends stands
-//! for an account and itself.
+//! for an account and itself. So does an account in quarantine.
 
 use super::records::Ticket;
 use crate::engine::counting::Lane;
@@ -72,10 +72,14 @@ impl Service {
     /// generation rises, and may have other accounts, so a shared key has the policy's version too.
     #[inline(always)]
     fn new(generation: u64, policy: Option<&Policy<'_>>, zones: (ScId, ScId), what: u64) -> Self {
-        let ((one, other), what) = match policy.map(Policy::meta) {
-            Some(meta) => match meta.accounts().classes(zones.0, zones.1) {
-                Ok(classes) if classes != zones => {
-                    (classes, what | Self::OF_ACCOUNTS | meta.version() << 48)
+        let ((one, other), what) = match policy {
+            Some(policy) => match policy.meta().accounts().classes(zones.0, zones.1) {
+                Ok(classes)
+                    if classes != zones
+                        && !policy.quarantine().names(zones.0)
+                        && !policy.quarantine().names(zones.1) =>
+                {
+                    (classes, what | Self::OF_ACCOUNTS | policy.meta().version() << 48)
                 }
                 _ => (zones, what),
             },

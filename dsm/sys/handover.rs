@@ -86,6 +86,7 @@ pub(crate) mod kind {
     pub(crate) const LINKS: u32 = 15;
     pub(crate) const POD: u32 = 16;
     pub(crate) const BLOCKED: u32 = 17;
+    pub(crate) const QUARANTINE: u32 = 18;
     // The rest is passed with interrupts off: neither side may sleep or allocate.
     pub(crate) const TASK: u32 = 32;
     pub(crate) const LAUNCH: u32 = 33;

@@ -47,6 +47,8 @@ definitions:
       - unverified-program
       - unclassified-container
       - blocked-node
+      - quarantined
+      - activity
   -
     type: enum
     name: phase
@@ -156,7 +158,7 @@ attribute-sets:
   -
     name: levels
     attributes:
-      - {name: level, type: u32, doc: "Which flows are recorded: 0 none, 1 all but the allowed ones, 2 all, 3 all with address and client port"}
+      - {name: level, type: u32, doc: "Which flows are recorded: 0 none, 1 all but the allowed ones, 2 all, 3 all with address and client port, 4 also a zone's execs and changes of files"}
       - {name: zones, type: binary, sub-type: u32, doc: "Up to 64 pairs of a ScID and its level; a flow has the highest level of its ends that are listed"}
   -
     name: capture
@@ -218,6 +220,10 @@ attribute-sets:
       - {name: sequence, type: u32, doc: "The TCP sequence number of data"}
       - {name: opens, type: u8, doc: "1 if the connection's data starts at this sequence number"}
       - {name: data, type: binary, doc: "At most 16000 bytes of the payload; a longer segment takes several events"}
+  -
+    name: quarantine
+    attributes:
+      - {name: zones, type: binary, sub-type: u32, doc: "Up to 4096 pairs of a ScID above 2 and the SnID of a node, or 0 for all nodes"}
 
 operations:
   enum-model: unified
@@ -259,6 +265,7 @@ operations:
     - {name: pods-set, doc: "Add, move or remove addresses of pods; cached verdicts stay valid unless one of the addresses was looked up", attribute-set: pods, do: {request: {attributes: [entries, stamp, prune]}}}
     - {name: blocked-set, doc: "Replace the addresses and networks of quarantined and removed nodes, with which only management sockets may communicate; an address of a node in the map is never blocked", attribute-set: networks, do: {request: {attributes: [networks]}}}
     - {name: denials-waiting, doc: "A denial is the first since the last records-take", attribute-set: event, event: {attributes: [id]}, mcgrp: records}
+    - {name: quarantine-set, doc: "Replace the zones in quarantine; their connections are aborted before the reply", attribute-set: quarantine, do: {request: {attributes: [zones]}}}
 
 mcast-groups:
   list:

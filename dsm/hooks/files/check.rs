@@ -6,15 +6,16 @@
 use super::object::{File, Use};
 use crate::audit::{self, ESCAPED_PATH};
 use crate::engine::files::{
-    Access, FileDecision, FileMode, PathBuf, Position, Request, Tree, MAX_PATH, NFS,
+    self as engine, Access, FileDecision, FileMode, PathBuf, Position, Request, Tree, MAX_PATH, NFS,
 };
 use crate::engine::instance::Name;
 use crate::engine::machine::{self, Part};
+use crate::engine::quarantine::REFUSAL;
 use crate::engine::{Class, Decision, Reason, ScId, SystemPermission, Told};
 use crate::hooks::processes::{self, cred};
-use crate::hooks::{enforce, refuse, suppress_repeats, AuditContext, Object, Refused, Verdict};
+use crate::hooks::{activity, enforce, refuse, suppress_repeats, AuditContext, Object, Refused, Verdict};
 use crate::state::files::{self, View};
-use crate::state::{followed, objects, policy, records, tasks};
+use crate::state::{followed, objects, policy, quarantine, records, tasks};
 use crate::sys::files::{acting, Acting, Dentry, Heap, Inode, Room};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
@@ -111,6 +112,25 @@ pub(super) fn record(view: &View, rule: u32) {
     }
 }
 
+/// Returns the refusal for a file that a quarantine closes to a zone.
+#[cold]
+#[inline(never)]
+pub(super) fn quarantine_of(
+    view: &View,
+    zone: ScId,
+    at: &Position<'_, Heap>,
+    object: &impl engine::Object,
+    held: &Held<'_>,
+) -> Option<FileDecision> {
+    let is_quarantined = |zone| policy::is_quarantined(zone, held);
+    let owner = view.rules.tree.quarantined_writer(zone, at, object, is_quarantined)?;
+    Some(FileDecision {
+        decision: REFUSAL,
+        owner,
+        is_strict: false,
+    })
+}
+
 /// Returns the mount point that rules assume for a file whose file system PID 1 has not mounted, as
 /// in a sandbox: `/dev` for a device node, and `/sys` for a file of sysfs or of the cgroups. Returns
 /// `None` for all other files. Files in `/proc` always get that path, which appears only in the log.
@@ -191,7 +211,20 @@ impl<'a> Check<'a> {
     /// Evaluates and enforces the rules for an access to a file, or for its creation.
     pub(super) fn access(&self, file: Dentry<'_>, access: Access, usage: Use) -> Verdict {
         self.enforce_decision(self.decide(file, access, usage), file, access.name())?;
-        followed::planter().map_or(Ok(()), |zone| self.access_for(zone, file, access, usage))
+        followed::planter().map_or(Ok(()), |zone| self.access_for(zone, file, access, usage))?;
+        if access == Access::Write && activity::is_recorded(self.zone, self.held) {
+            self.record_change(file);
+        }
+        Ok(())
+    }
+
+    /// Records a change of a file. Overlayfs repeats each one on its upper layer, which is left out,
+    /// and so are devices such as `/dev/null`.
+    #[cold]
+    fn record_change(&self, file: Dentry<'_>) {
+        if !self.private_only && !file.inode(self.held).is_some_and(|inode| inode.is_device()) {
+            self.with_path(file, |path| activity::record_change(self.zone, path, self.hook));
+        }
     }
 
     /// Requires that the zone whose link has led to a file has the same access to it.
@@ -244,6 +277,10 @@ impl<'a> Check<'a> {
         let at = self.locate(file, &mut room);
         let mut object = File::new(file, (access, usage), at.as_ref(), self.held);
         object.is_for_planter = self.is_for_planter;
+        let closed = at.as_ref().filter(|_| !quarantine::get(self.held).is_empty());
+        if let Some(refusal) = closed.and_then(|at| quarantine_of(self.view, self.zone, at, &object, self.held)) {
+            return refusal;
+        }
         match &at {
             _ if object.inode.magic == machine::MQUEUE => {
                 self.decide_by_path(&request, b"/dev/mqueue", &object)
@@ -351,16 +388,16 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Logs and enforces the denial of an access to a file. If the file is not reachable through
-    /// PID 1's mounts, the logged path is `?` followed by the file's path within its file system.
+    /// Logs and enforces the denial of an access to a file.
     #[cold]
+    fn report_file(&self, result: FileDecision, file: Dentry<'_>, permission: &'static str) -> Verdict {
+        self.with_path(file, |path| self.report(result.decision, result.owner, permission, path))
+    }
+
+    /// Calls `f` with a file's path for the audit. If the file is not reachable through PID 1's
+    /// mounts, that is `?` followed by the file's path within its file system.
     #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
-    fn report_file(
-        &self,
-        result: FileDecision,
-        file: Dentry<'_>,
-        permission: &'static str,
-    ) -> Verdict {
+    pub(super) fn with_path<R>(&self, file: Dentry<'_>, f: impl FnOnce(&[u8]) -> R) -> R {
         let mut path = PathBuf::ROOT;
         let is_mounted = self.write_path(file, &mut path);
         // Shorten an overlong path to a parent directory. No policy can name a longer path anyway.
@@ -375,12 +412,7 @@ impl<'a> Check<'a> {
             .zip(path.as_bytes())
             .for_each(|(to, from)| *to = *from);
         let text = text.get(usize::from(is_mounted)..=path.as_bytes().len());
-        self.report(
-            result.decision,
-            result.owner,
-            permission,
-            text.unwrap_or_default(),
-        )
+        f(text.unwrap_or_default())
     }
 
     #[inline(never)] // Keeps the position buffer out of the caller's stack frame.

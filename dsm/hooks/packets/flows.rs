@@ -173,7 +173,7 @@ impl<'a> Packets<'a> {
         {
             return Ticket::UNRECORDED;
         }
-        let is_detailed = level == Level::Connections;
+        let is_detailed = level >= Level::Connections;
         let has_address =
             is_detailed || self.source == Peer::OUTSIDE || self.target == Peer::OUTSIDE;
         let Flow {

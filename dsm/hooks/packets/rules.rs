@@ -11,7 +11,7 @@ use crate::engine::flow::tcp::Role;
 use crate::engine::host::{HostId, DNS_PORT};
 use crate::engine::packet::{Headers, TCP};
 use crate::engine::{Decision, Peer, Policy, Reason, Remote, ScId};
-use crate::hooks::{decide, refuse};
+use crate::hooks::{decide, refuse, unless_quarantined};
 use crate::state::sockets::{self, Socket};
 use crate::state::verdicts::{Kind, Permit, Service};
 use crate::state::{nodes, policy};
@@ -136,7 +136,8 @@ impl Arrival<'_> {
             service: None,
         };
         if let Some(reason) = sender.fault {
-            return ruling(refuse(self.policy, reason));
+            let owner = sockets::owner_of(self.socket);
+            return ruling(refuse(self.policy, reason).and(|| unless_quarantined(self.policy, owner)));
         }
         if sender.peer.scid == ScId::KERNEL && packet.is_kernel_reply() {
             return ruling(Decision::PERMIT);
@@ -339,7 +340,7 @@ pub(in crate::hooks) fn check_reach(
         .filter(|_| source != Peer::OUTSIDE)
         .map(|policy| policy.hosting(source.snid, source.scid));
     if let Some(refusal) = hosting.filter(Decision::is_refusal) {
-        return refusal;
+        return refusal.and(|| unless_quarantined(policy, owner));
     }
     let one = |scid| match decide(policy, scid, |policy| ask(policy, nodes::local(scid))) {
         decision if decision.reason == Reason::NoPermission && source == Peer::OUTSIDE => {

@@ -14,10 +14,10 @@ use crate::engine::instance::MAX_PATH;
 use crate::engine::{xattr, Class, Decision, Policy, Reason, ScId, SystemPermission, Transition};
 use crate::hooks::sockets::identity;
 use crate::hooks::{
-    enforce, files, record_rule_use, refuse, AuditContext, Object, Refused, Verdict,
+    activity, enforce, files, record_rule_use, refuse, unless_quarantined, AuditContext, Object, Refused, Verdict,
 };
 use crate::state::launch::{self, Launch};
-use crate::state::{followed, nodes, owners, policy, tasks};
+use crate::state::{followed, nodes, owners, policy, quarantine, tasks};
 use crate::sys::container::Containment;
 use crate::sys::net::Sleeper;
 use crate::sys::params;
@@ -110,6 +110,11 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     {
         transition.decision = policy::with(|policy, _| refuse(policy, Reason::UnsafeExec));
     }
+    // Nothing runs in a quarantined zone, and nothing leaves it.
+    policy::with(|policy, _| {
+        let decision = unless_quarantined(policy, parent).and(|| unless_quarantined(policy, transition.scid));
+        enforce_decision_on(decision, (parent, transition.scid), HOOK, Object::Path(program.path()))
+    })?;
     enforce_decision(transition.decision, (parent, target), HOOK)?;
     if transition.scid == ScId::MANAGEMENT && !programs::keeps_management(&program.image()) {
         transition.scid = ScId::DEFAULT;
@@ -119,6 +124,11 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         files::shared::entering(task, transition.scid, &inside).map_err(|_| Refused)?;
     }
     check_program(program, (parent, transition.scid), &inside)?;
+    ptrmap::read(|held| {
+        if activity::is_recorded(transition.scid, held) {
+            files::record_exec([parent, transition.scid], program, HOOK, held);
+        }
+    });
     // An exec that changes zones normally sets `AT_SECURE`, so that the caller cannot inject code
     // through variables such as `LD_LIBRARY_PATH`. That is unnecessary if the process would enter
     // the zone with any program, or if systemd is starting a unit's command that a `<workload>`
@@ -319,6 +329,10 @@ pub(crate) fn executed(image: &Image<'_>) {
 pub(crate) fn cloned(child: TaskRef<'_>) -> Result {
     // Keep the module from being unloaded while the allocations below sleep.
     let _inside = ptrmap::read(|_| Sleeper::enter());
+    // A zone that could fork would outrun the manager, which freezes its processes.
+    if ptrmap::read(|held| !quarantine::get(held).is_empty() && policy::is_quarantined(tasks::current(held), held)) {
+        return Err(EPERM);
+    }
     launch::inherit(child)?;
     tasks::inherit(child).inspect_err(|_| launch::forget(child))
 }

@@ -5,7 +5,7 @@
 //! such as loading a policy. The packet hooks already deny new packets; revocation also wakes
 //! blocked readers, and removes data that arrived earlier but is still unread.
 //!
-//! Process context; no lock is held; sleeps. Permissive mode revokes nothing.
+//! Process context; no lock is held; sleeps. Permissive mode revokes only what a quarantine forbids.
 
 use crate::engine::flow::tcp::{Role, State};
 use crate::engine::host::{HostId, DNS_PORT};
@@ -51,6 +51,7 @@ pub(crate) fn revoke_forbidden() {
             sweep.check_associations(sock);
             return;
         }
+        super::unix::end_if_quarantined(sock.sock());
         let taken = sock.withdraw();
         if taken > 0 {
             withdrawn = withdrawn.saturating_add(taken);

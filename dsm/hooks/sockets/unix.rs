@@ -14,7 +14,7 @@ use crate::hooks::processes::{process, workload};
 use crate::hooks::{allows_all, enforce, record_rule_use, AuditContext, Object, Refused, Verdict};
 use crate::state::{self, files, followed, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
-use crate::sys::sync::ptrmap::{self, Context, Held};
+use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::TaskRef;
 use crate::sys::{local::UnixName, task};
 use core::sync::atomic::Ordering;
@@ -132,7 +132,21 @@ pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'
         identity::check_client(client)?;
     }
     let owner = owner.unwrap_or(ScId::DEFAULT);
-    sockets::own(end, owner, Context::Atomic).map_err(|_| Refused)
+    sockets::own_accepted(end, owner).map_err(|_| Refused)
+}
+
+/// Shuts down an AF_UNIX connection between a quarantined zone, which owns `own`, and another zone.
+/// That wakes the other end, which would otherwise wait for a frozen process. Connections within the
+/// zone stay, so that its processes can continue after the quarantine.
+pub(super) fn end_if_quarantined(own: SockRef<'_>) {
+    let owner = ptrmap::read(|held| {
+        sockets::owner(own, held).filter(|owner| policy::is_quarantined(*owner, held))
+    });
+    let peer = owner.and_then(|_| own.unix_peer());
+    if let Some(peer) = peer.filter(|peer| sockets::owner_now(peer.sock()) != owner) {
+        own.unix_shut_down();
+        peer.sock().unix_shut_down();
+    }
 }
 
 /// Whether a send on the connected AF_UNIX socket `own` can skip [`check_send_on_connection`],

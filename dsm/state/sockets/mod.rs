@@ -127,6 +127,16 @@ pub(crate) fn own(sock: SockRef<'_>, owner: ScId, context: Context) -> Result {
     })
 }
 
+/// Records the owner of the server's end of a new AF_UNIX connection. The kernel has created that
+/// socket in full, so [`sweep::for_each`] may visit it. Does not sleep.
+pub(crate) fn own_accepted(end: SockRef<'_>, owner: ScId) -> Result {
+    if owner == ScId::DEFAULT {
+        return Ok(());
+    }
+    limit::check(|| owner)?;
+    OTHERS.insert(end.key(), Context::Atomic, || Other::new(owner, true))
+}
+
 /// Records the owner of an SCTP socket that has associations, even if it is the default zone, so
 /// that [`sweep::for_each`] finds the socket. Its reference count must be valid.
 pub(crate) fn track(sock: SockRef<'_>, owner: ScId, held: &Held<'_>) -> Result {

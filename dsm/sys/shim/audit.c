@@ -120,15 +120,15 @@ static noinline bool admit(struct channel *c, u32 origin, u32 scid, u32 slot)
  * What becomes of one more denial of this kind, from there. One that a budget suppresses takes nothing from the others, so
  * a flood leaves them to other denials, and writes no shared cache line. Any context but NMI.
  */
-u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_send, bool is_first)
+u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_log, bool may_send, bool is_first)
 {
 	struct channel *log = &channels[DSM_AUDIT_LOG], *events = &channels[DSM_AUDIT_EVENT];
 	const u32 slot = hash_32(kind, KINDS_BITS);
 	u32 outcome = 0;
 
-	if (!is_spent(&log->kind[slot]) && admit(log, origin, scid, slot))
+	if (may_log && !is_spent(&log->kind[slot]) && admit(log, origin, scid, slot))
 		outcome = DSM_AUDIT_IS_LOGGED;
-	else
+	else if (may_log)
 		this_cpu_inc(held[DSM_AUDIT_LOG]);
 	if (may_send && ((!is_spent(&events->kind[slot]) && admit(events, origin, scid, slot)) ||
 			 (is_first && !is_spent(&firsts.kind[slot]) && admit(&firsts, origin, scid, slot))))

@@ -56,7 +56,7 @@ void dsm_addrs_on_change6(const u8 (*addresses)[16], size_t count);
 #define DSM_AUDIT_IS_LOGGED 1
 #define DSM_AUDIT_IS_SENT 2
 void dsm_audit_init(void);
-u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_send, bool is_first);
+u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_log, bool may_send, bool is_first);
 void dsm_audit_hold(u32 channel, u64 count);
 u64 dsm_audit_held(u32 channel);
 u64 dsm_audit_now(void);

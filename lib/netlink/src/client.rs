@@ -19,8 +19,8 @@ use crate::{
     records::{Level, Records, SocketEntry, read_records, read_sockets},
     reply::{NodeEntry, Status, TaskEntry, read_node, read_status, read_task, required},
     spec::{
-        config, key, levels, networks, node, operation, operation_name, pods, policy, records,
-        status, task, transport,
+        config, key, levels, networks, node, operation, operation_name, pods, policy, quarantine,
+        records, status, task, transport,
     },
 };
 
@@ -277,6 +277,16 @@ impl Netlink {
     pub fn blocked_set(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
         let request = Payload::new(operation::BLOCKED_SET);
         self.order(request.bytes(networks::NETWORKS, &encode_networks(networks)?))
+    }
+
+    /// Replaces the zones in quarantine. Each is a ScID with the SnID of a node, or with 0 for all nodes.
+    ///
+    /// # Errors
+    /// Refused if there are too many. The module of release 1.1.0 answers `EOPNOTSUPP`.
+    pub fn quarantine_set(&mut self, zones: &[(u32, u32)]) -> Result<(), NetlinkError> {
+        let numbers = zones.iter().flat_map(|&(scid, snid)| [scid, snid]);
+        let bytes: Vec<u8> = numbers.flat_map(u32::to_ne_bytes).collect();
+        self.order(Payload::new(operation::QUARANTINE_SET).bytes(quarantine::ZONES, &bytes))
     }
 
     /// Gives each pod's address to a node, or removes it if the SnID is 0. The module keeps `stamp` with it.

@@ -121,6 +121,10 @@ enumeration! {
         UnclassifiedContainer = 21 "unclassified-container",
         /// The other end has an address of a quarantined or removed node.
         BlockedNode = 22 "blocked-node",
+        /// One of the zones, or the zone whose file it is, is in quarantine.
+        Quarantined = 23 "quarantined",
+        /// The access was allowed, and recorded because the zone has the audit level `activity`.
+        Activity = 24 "activity",
     }
 }
 

@@ -14,6 +14,7 @@ use super::permission::{
     CHROOT, CLOSED, ENCRYPT, PERMISSIVE, REQUEST,
 };
 use super::policy::{Finding, Policy};
+use super::quarantine::REFUSAL as QUARANTINED;
 use super::reason::{Mode, Reason};
 use super::unix::{canonical, is_zone_socket, ACTIVATION};
 
@@ -290,6 +291,9 @@ impl Policy<'_> {
         if subject.is_exempt() {
             return Decision::PERMIT;
         }
+        if self.is_quarantined(subject, own_node) || self.is_quarantined(target, own_node) {
+            return QUARANTINED;
+        }
         let is_unselected = self.meta().unselected_zone() == Some(subject)
             && permission != SocketPermission::CreateUnmediated;
         let implied = match subject == target {
@@ -490,6 +494,9 @@ impl Policy<'_> {
         if source.scid.is_exempt() || target.scid.is_exempt() {
             return Decision::PERMIT;
         }
+        if self.cuts_off(source, target) {
+            return QUARANTINED;
+        }
         let bit = NetworkPermission::Multicast.bit();
         let finding = self.find_between(source, target, bit, remote);
         self.settle_traffic(finding, false, [source.scid, target.scid])
@@ -508,6 +515,17 @@ impl Policy<'_> {
     ) -> Decision {
         if subject.is_exempt() || target == ScId::KERNEL {
             return Decision::PERMIT;
+        }
+        // Root keeps what the rules give it, in order to inspect and end the processes.
+        let inspects = subject == ScId::DEFAULT
+            && matches!(
+                permission,
+                ProcessPermission::Signal | ProcessPermission::Trace
+            );
+        if self.is_quarantined(subject, own_node)
+            || !inspects && self.is_quarantined(target, own_node)
+        {
+            return QUARANTINED;
         }
         if target == ScId::MANAGEMENT {
             return if subject == ScId::DEFAULT && permission != ProcessPermission::Trace {
@@ -543,6 +561,9 @@ impl Policy<'_> {
             }
             return self.process(subject, own_node, target, permission);
         }
+        if self.is_quarantined(subject, own_node) || self.is_quarantined(target, own_node) {
+            return QUARANTINED;
+        }
         let bits = process_bits(subject, target, permission, path);
         let by_zone = self.find_process(subject, own_node, target, bits);
         let by_path = self.find_unix(subject, own_node, target, permission, path);
@@ -552,6 +573,9 @@ impl Policy<'_> {
     /// May a zone ask for its identity on this node? Rules treat the workload socket as the default zone's. A `<zone>`,
     /// which is recognised by its grant of `chroot`, needs none. Accounts have no identities.
     pub fn identity(&self, zone: ScId, node: SnId) -> Decision {
+        if self.is_quarantined(zone, node) {
+            return QUARANTINED;
+        }
         let is_account = self.meta().accounts().class_or_range_of(zone).is_some();
         if zone.is_exempt() || zone == ScId::DEFAULT || is_account {
             return self.refuse(Reason::NoPermission);
@@ -576,6 +600,9 @@ impl Policy<'_> {
     ) -> Decision {
         if subject.is_exempt() {
             return Decision::PERMIT;
+        }
+        if self.is_quarantined(subject, own_node) {
+            return QUARANTINED;
         }
         let find = |target, bits| {
             let by_zone = self.find_process(subject, own_node, target, bits);
@@ -635,6 +662,9 @@ impl Policy<'_> {
         if subject.is_exempt() {
             return Decision::PERMIT;
         }
+        if self.is_quarantined(subject, own_node) {
+            return QUARANTINED;
+        }
         let implied = subject == ScId::DEFAULT;
         let finding = self.find_system(subject, own_node, permission.bit());
         if matches!(permission, SystemPermission::SetTime) && !finding.is_enforced() {
@@ -667,9 +697,12 @@ impl Policy<'_> {
         }
     }
 
-    /// The ends that no rule can name. The receiver's exemption is looked at first: no policy cuts off management.
+    /// The ends that no rule decides on. The receiver's exemption precedes the sender's: no policy cuts off management.
     #[inline]
     fn exempt_ends(&self, sender: Peer, receiver: Peer) -> Option<Decision> {
+        if self.cuts_off(sender, receiver) {
+            return Some(QUARANTINED);
+        }
         if receiver.scid.is_exempt() {
             return Some(Decision::PERMIT);
         }

@@ -104,6 +104,9 @@ impl Policy<'_> {
         if zone.is_exempt() {
             return Decision::PERMIT;
         }
+        if self.is_quarantined(zone, own_node) {
+            return super::quarantine::REFUSAL;
+        }
         self.settle_protocol(self.find_protocol(zone, own_node, protocol, far, opener))
     }
 

@@ -100,6 +100,10 @@ named_enum! {
         UnclassifiedContainer = "unclassified-container",
         /// The other end has an address of a quarantined or removed node.
         BlockedNode = "blocked-node",
+        /// One of the zones, or the zone whose file it is, is in quarantine.
+        Quarantined = "quarantined",
+        /// It goes ahead, and is recorded because the zone has the audit level `activity`.
+        Activity = "activity",
     }
 }
 

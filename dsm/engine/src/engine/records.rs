@@ -65,6 +65,8 @@ pub enum Level {
     Flows,
     /// All, each with its remote address and client port.
     Connections,
+    /// As `Connections`, and the programs that a zone runs and the files that it changes.
+    Activity,
 }
 
 impl Level {
@@ -76,6 +78,7 @@ impl Level {
             1 => Self::Denied,
             2 => Self::Flows,
             3 => Self::Connections,
+            4 => Self::Activity,
             _ => return None,
         })
     }

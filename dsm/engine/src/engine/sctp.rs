@@ -38,6 +38,9 @@ impl Policy<'_> {
         remote: &Remote,
         far: Far,
     ) -> Decision {
+        if self.cuts_off(client, server) {
+            return super::quarantine::REFUSAL;
+        }
         if client.scid.is_exempt() || server.scid.is_exempt() {
             return Decision::PERMIT;
         }

@@ -16,6 +16,7 @@ mod open;
 mod operation;
 mod path;
 mod places;
+mod quarantine;
 mod resolve;
 mod strict;
 mod tree;

@@ -8,6 +8,7 @@ use super::super::image::{FileEntry, FileRole};
 use super::super::policy::Policy;
 use super::areas::{Area, AREAS, LISTABLE, MOVABLE, SYSTEM};
 use super::path::{ends_name, Words};
+use super::quarantine::is_closable;
 use super::trie::{with_room, Full, Memory, Trie, ROOT};
 
 /// The value of `files` on a zone, from the most to the least permissive.
@@ -124,6 +125,8 @@ const MODE: u64 = 2 << 32;
 pub(super) const PROGRAM: u64 = 3 << 32;
 /// With a zone, the key of a mark at the root which says that it has any `<program>` with a path.
 pub(super) const HAS_PROGRAMS: u64 = 4 << 32;
+/// The key of a node's `write` marks, if a quarantine closes its path.
+pub(super) const WRITTEN: u64 = 5 << 32;
 
 /// How far one path of a file reaches into a [`Tree`].
 #[derive(Clone, Copy)]
@@ -342,6 +345,8 @@ impl<M: Memory> Tree<M> {
         });
         if is_private {
             self.marks.add(node, PRIVATE, mark)?;
+        } else if entry.role == FileRole::Write && is_closable(entry.path) {
+            self.marks.add(node, WRITTEN, mark)?;
         }
         self.marks.add(node, entry.zone.0.into(), mark).map(drop)
     }

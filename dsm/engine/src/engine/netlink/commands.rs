@@ -2,8 +2,8 @@
 //! The table of netlink commands: who may send each, and which attributes it accepts.
 
 use super::numbers::{
-    capture, config, container, hosts, key, levels, networks, node, operation, pods, policy, task,
-    transport,
+    capture, config, container, hosts, key, levels, networks, node, operation, pods, policy,
+    quarantine, task, transport,
 };
 
 /// The payload that an attribute must have. The module passes it to the kernel as an `nla_policy`.
@@ -68,6 +68,7 @@ impl Command {
             CONFIG_SET => Self::manager(CONFIG),
             KEY_SET => Self::manager(KEY).with_secret(key::SECRET),
             TRANSPORT_SET => Self::manager(TRANSPORT),
+            QUARANTINE_SET => Self::manager(QUARANTINE),
             LEVELS_SET => Self::manager(LEVELS),
             CAPTURE_START => Self::manager(CAPTURE),
             HOSTS_SET | DNS_RESET => Self::manager(HOSTS),
@@ -177,6 +178,7 @@ const POLICY: Schema = &[
     (policy::DATA, BINARY),
     (policy::SIGNATURE, BINARY),
 ];
+const QUARANTINE: Schema = &[(quarantine::ZONES, BINARY)];
 const TASK: Schema = &[
     (task::PID, U32),
     (task::SCID, U32),

@@ -39,6 +39,7 @@ pub mod operation {
     pub const PODS_SET: u8 = 35;
     pub const BLOCKED_SET: u8 = 36;
     pub const DENIALS_WAITING: u8 = 37;
+    pub const QUARANTINE_SET: u8 = 38;
 
     pub const NAMES: &[(&str, u8)] = &[
         ("status-get", 1),
@@ -78,6 +79,7 @@ pub mod operation {
         ("pods-set", 35),
         ("blocked-set", 36),
         ("denials-waiting", 37),
+        ("quarantine-set", 38),
     ];
 }
 
@@ -232,4 +234,8 @@ pub mod hosts {
     pub const SEQUENCE: u16 = 9;
     pub const OPENS: u16 = 10;
     pub const DATA: u16 = 11;
+}
+
+pub mod quarantine {
+    pub const ZONES: u16 = 1;
 }

@@ -24,6 +24,7 @@ use super::image::{
 use super::instance::{Instance, Name, ANY_USER};
 use super::outside::{Remote, IPV4_PREFIX, MAX_PREFIX};
 use super::permission::{SocketPermission, Tuple};
+use super::quarantine::Quarantine;
 
 /// What the rules say about one permission: the first rule that grants it and the first that denies it, 0 for none.
 /// Staged ones, which have the bit [`CONDITIONAL`], only if none that is enforced does.
@@ -108,6 +109,7 @@ pub struct Policy<'a> {
     nodes: [SnId; 2],
     /// The pattern that the address outside has matched.
     host: HostId,
+    quarantine: Quarantine<'a>,
 }
 
 impl<'a> Policy<'a> {
@@ -128,7 +130,20 @@ impl<'a> Policy<'a> {
             moment: Moment::FIRST,
             nodes: [SnId::NONE; 2],
             host: HostId::NONE,
+            quarantine: Quarantine::NONE,
         }
+    }
+
+    /// The same policy with these zones in quarantine.
+    #[inline(always)]
+    pub fn under(self, quarantine: Quarantine<'a>) -> Self {
+        Self { quarantine, ..self }
+    }
+
+    /// The zones in quarantine.
+    #[inline(always)]
+    pub fn quarantine(&self) -> Quarantine<'a> {
+        self.quarantine
     }
 
     /// The same policy, asked at a moment; without, at [`Moment::FIRST`].
