@@ -17,6 +17,8 @@ pub enum Topic {
     /// An SCTP association, spelled as a connection. [`Compiled::answer_association`](super::Compiled::answer_association)
     /// answers it.
     Association(Question),
+    /// A chain of links from one zone to another.
+    Reach(super::ReachQuestion),
 }
 
 /// A question, with all that limits it.

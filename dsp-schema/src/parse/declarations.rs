@@ -190,10 +190,17 @@ impl Reader<'_> {
         Some(())
     }
 
-    pub(super) fn zone_groups(&mut self, written: &[Written]) -> Vec<Group<Zones>> {
+    /// `counts` has the number of groups in each file.
+    pub(super) fn zone_groups(
+        &mut self,
+        written: &[Written],
+        counts: &[usize],
+    ) -> Vec<Group<Zones>> {
+        let parts = counts.iter().enumerate();
+        let parts = parts.flat_map(|(part, count)| std::iter::repeat_n(part, *count));
         let opened = self.open_zones(written);
         let mut groups = Vec::new();
-        for (group, members) in written.iter().zip(opened) {
+        for ((group, members), part) in written.iter().zip(opened).zip(parts) {
             // An invalid group is still declared, so that the rules that name it cause no further errors.
             let members = members.unwrap_or_else(|| Zones::one(ScId::DEFAULT));
             let (name, span) = (group.name.text.clone(), group.name.span.clone());
@@ -204,6 +211,7 @@ impl Reader<'_> {
             groups.push(Group {
                 name,
                 members,
+                part,
                 span,
                 used: false,
             });
@@ -224,6 +232,7 @@ impl Reader<'_> {
             groups.push(Group {
                 name,
                 members,
+                part: 0,
                 span,
                 used: false,
             });

@@ -188,6 +188,7 @@ impl Reader<'_> {
                 called.push(Group {
                     name: name.text,
                     members: zones.clone(),
+                    part: 0,
                     span: name.span,
                     used: true,
                 });

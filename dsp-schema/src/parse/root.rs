@@ -100,7 +100,7 @@ impl Reader<'_> {
             .iter_mut()
             .flat_map(|read| std::mem::take(&mut read.groups))
             .collect();
-        let (main_groups, groups) = (counts[0], self.zone_groups(&written));
+        let (main_groups, groups) = (counts[0], self.zone_groups(&written, &counts));
         let mut written = written.into_iter();
         read[0].groups = written.by_ref().take(main_groups).collect();
         let (parts, called) = self.parts(includes, &read[0]);

@@ -72,6 +72,8 @@ pub struct Group<M> {
     pub name: String,
     /// The group's members, including those of nested groups.
     pub members: M,
+    /// The file that declares the group: 0 is the main document, and 1 the first part.
+    pub part: usize,
     /// The location of the name, as a range of the document's bytes.
     pub span: Range<usize>,
     /// Whether a rule or another group refers to this group.

@@ -150,6 +150,18 @@ impl Runs {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Zones(Runs);
 
+impl Default for Zones {
+    fn default() -> Self {
+        Self(Runs::NONE)
+    }
+}
+
+impl FromIterator<ScId> for Zones {
+    fn from_iter<I: IntoIterator<Item = ScId>>(zones: I) -> Self {
+        Self::of(zones.into_iter().map(|zone| (zone.0, zone.0)).collect())
+    }
+}
+
 impl Zones {
     /// One zone.
     pub fn one(scid: ScId) -> Self {
@@ -157,7 +169,7 @@ impl Zones {
     }
 
     /// The zones in some ranges, which may overlap.
-    pub(crate) fn of(runs: Vec<(u32, u32)>) -> Self {
+    pub fn of(runs: Vec<(u32, u32)>) -> Self {
         Self(Runs::of(runs))
     }
 
@@ -171,23 +183,28 @@ impl Zones {
         self.0.contains(scid.0)
     }
 
+    /// The zones that are in either set.
+    pub fn union(&self, others: &Self) -> Self {
+        Self::of([self.runs(), others.runs()].concat())
+    }
+
     /// Whether the set contains all zones of `others`.
-    pub(crate) fn covers(&self, others: &Self) -> bool {
+    pub fn covers(&self, others: &Self) -> bool {
         self.0.covers(&others.0)
     }
 
     /// The zones that are in both sets.
-    pub(crate) fn intersection(&self, others: &Self) -> Self {
+    pub fn intersection(&self, others: &Self) -> Self {
         Self(self.0.intersection(&others.0))
     }
 
     /// The zones that are not in `others`.
-    pub(crate) fn minus(&self, others: &Self) -> Self {
+    pub fn minus(&self, others: &Self) -> Self {
         Self(self.0.minus(&others.0))
     }
 
     /// Whether the set is empty. The result of a set operation can be, but a rule's set never is.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.runs().is_empty()
     }
 

@@ -17,8 +17,10 @@ mod permission;
 mod process;
 mod program;
 mod rule;
+mod scope;
 mod sets;
 mod size;
+mod summary;
 mod whole;
 
 pub use access::{Access, Peers, Traffic, is_socket_path, spell_protocol};
@@ -39,6 +41,7 @@ pub(crate) use process::is_program_path;
 pub use process::{ProcessFilter, Selector, cgroup_of_slice};
 pub use program::ProgramDigest;
 pub use rule::{ACCEPTABLE, Body, Rule};
+pub use scope::{FOREIGN, Scope, View};
 pub use sets::{NamedSet, Network, PortRange, Sets};
 pub(crate) use size::Extent;
 pub use whole::Policy;

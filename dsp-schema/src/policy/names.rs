@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The names of a policy's zones, nodes and rules, for the audit and the tools. No decision depends on them.
 
+use super::members::Zones;
+use super::scope::{FOREIGN, FOREIGN_NAME, Scope};
 use super::sets::Sets;
 use super::whole::Policy;
 use dsi_engine::image::AccountRange;
@@ -8,14 +10,14 @@ use dsi_engine::{Accounts, ScId};
 use std::collections::BTreeMap;
 
 /// Where a rule comes from.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RuleName {
     /// The name of the rule's element.
     pub kind: String,
     /// The included file that contains the rule; `None` for the main document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
-    /// The line of the rule's start tag.
+    /// The line of the rule's start tag; 0 if a scope may not see the rule.
     pub line: usize,
     /// The rule's `id` attribute.
     pub id: Option<String>,
@@ -131,6 +133,93 @@ impl Names {
         self.groups.get(name).map(Vec::as_slice)
     }
 
+    /// The names of all groups and ranges of zones.
+    pub fn group_names(&self) -> impl Iterator<Item = &str> {
+        self.groups.keys().map(String::as_str)
+    }
+
+    /// The declared zones, classes and accounts.
+    pub fn declared(&self) -> Zones {
+        let single = self.contexts.keys().map(|scid| (*scid, *scid));
+        let ranges = self.ranges.iter().map(|(first, last)| (*first, *last));
+        self.with_accounts(&Zones::of(single.chain(ranges).collect()))
+    }
+
+    /// These zones, and the accounts of each class among them.
+    pub fn with_accounts(&self, zones: &Zones) -> Zones {
+        let accounts = self.accounts();
+        let classes = accounts
+            .ranges()
+            .filter(|range| zones.contains(range.class()));
+        let members = classes.map(|range| (range.first_zone.0, range.last_zone().0));
+        zones.union(&Zones::of(members.collect()))
+    }
+
+    /// The declared zones that the name of a zone, group, class, account or `<include>`, or a ScID, stands for. A class
+    /// includes its accounts. `None` if the text is none of those.
+    pub fn select(&self, text: &str) -> Option<Zones> {
+        if let Some(members) = self.group(text) {
+            let members = Zones::of(members.to_vec());
+            let declared = self.declared().union(&Zones::one(ScId::DEFAULT));
+            return Some(self.with_accounts(&members.intersection(&declared)));
+        }
+        let default = (text == "default").then_some(ScId::DEFAULT);
+        let number = text
+            .parse()
+            .ok()
+            .filter(|scid| self.declares(*scid))
+            .map(ScId);
+        let zone = self.find(text).or(default).or(number)?;
+        zone.is_zone()
+            .then(|| self.with_accounts(&Zones::one(zone)))
+    }
+
+    /// The names that a scope may see. `rule` gives what it may see of the rule with a number.
+    pub(super) fn within(
+        mut self,
+        scope: &Scope,
+        rule: impl Fn(u32, RuleName) -> RuleName,
+    ) -> Self {
+        let accounts = self.accounts();
+        let shown = scope.own.union(&scope.named);
+        let shown_of =
+            |first: ScId, last: ScId| shown.intersection(&Zones::of(vec![(first.0, last.0)]));
+        // One account's name contains that of its class.
+        let classes = accounts
+            .ranges()
+            .filter(|range| !shown_of(range.first_zone, range.last_zone()).is_empty());
+        let classes: Vec<_> = classes.collect();
+        let has_accounts = |scid: u32| classes.iter().any(|range| range.class().0 == scid);
+        self.contexts
+            .retain(|scid, _| shown.contains(ScId(*scid)) || has_accounts(*scid));
+        self.contexts.insert(FOREIGN.0, FOREIGN_NAME.to_owned());
+        self.accounts
+            .retain(|[.., rule]| classes.iter().any(|range| range.rule == *rule));
+        let ranges = self
+            .ranges
+            .iter()
+            .map(|(first, last)| shown_of(ScId(*first), ScId(*last)));
+        self.ranges = ranges.flat_map(|zones| zones.runs().to_vec()).collect();
+        self.groups.retain(|name, _| scope.groups.contains(name));
+        for members in self.groups.values_mut() {
+            *members = scope
+                .own
+                .intersection(&Zones::of(members.clone()))
+                .runs()
+                .to_vec();
+        }
+        self.nodes.clear();
+        self.rules = (1..)
+            .zip(self.rules)
+            .map(|(id, name)| rule(id, name))
+            .collect();
+        Self {
+            sets: Sets::default(),
+            hosts: BTreeMap::new(),
+            ..self
+        }
+    }
+
     /// The name that rules use for a ScID, a reserved one too. An account, and a zone of a range, has none of its own.
     pub fn context(&self, scid: u32) -> Option<&str> {
         if let Some(name) = self.contexts.get(&scid) {
@@ -183,6 +272,7 @@ impl Names {
         match self.rule(id) {
             None if id == 0 => "no rule (the policy's default)".to_owned(),
             None => format!("rule {id}, which is not in this policy"),
+            Some(rule) if rule.line == 0 => rule.kind.clone(),
             Some(rule) => {
                 let id = rule.id.as_ref();
                 let id = id.map_or_else(String::new, |id| format!(" \"{id}\""));

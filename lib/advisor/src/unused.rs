@@ -5,7 +5,7 @@
 //! resolved content: zones, nodes, addresses, ports, paths and permissions, but not `id`, comment or conditions.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     io::{self, Write},
 };
 
@@ -74,7 +74,8 @@ fn content(rule: &Rule) -> String {
 pub struct RuleUsage<'p> {
     active: &'p NamedPolicy,
     by_content: HashMap<String, Vec<(u32, Condition)>>,
-    used: BTreeSet<u32>,
+    /// When each active rule was last used, in milliseconds since 1970.
+    used: BTreeMap<u32, i64>,
     /// For each active rule that an earlier policy version lacks, the time at which the next version was applied and
     /// added the rule.
     added_ms: HashMap<u32, i64>,
@@ -94,26 +95,39 @@ impl<'p> RuleUsage<'p> {
         Self {
             active,
             by_content,
-            used: BTreeSet::new(),
+            used: BTreeMap::new(),
             added_ms: HashMap::new(),
             oldest_ms: applied_ms,
             unreadable: BTreeSet::new(),
         }
     }
 
-    /// Notes that rules of some policy version have decided an access. `policy` is `None` if that version cannot be read.
-    pub fn add_uses(&mut self, version: u64, policy: Option<&Policy>, numbers: &BTreeSet<u32>) {
+    /// Notes that rules of some policy version have decided an access, each last at some time. `policy` is `None` if that version cannot be read.
+    pub fn add_uses(&mut self, version: u64, policy: Option<&Policy>, uses: &BTreeMap<u32, i64>) {
         let Some(policy) = policy else {
             self.unreadable.insert(version);
             return;
         };
-        for rule in numbers.iter().filter_map(|id| policy.rule(*id)) {
+        for (rule, last_ms) in uses
+            .iter()
+            .filter_map(|(id, last_ms)| Some((policy.rule(*id)?, *last_ms)))
+        {
             // Among active rules with equal content, mark the one with the same condition as used, or else the first.
             let equal = self.by_content.get(&content(rule));
             let equal = equal.map_or(&[][..], Vec::as_slice);
             let same = equal.iter().find(|it| it.1 == rule.condition);
-            self.used.extend(same.or(equal.first()).map(|it| it.0));
+            if let Some((id, _)) = same.or(equal.first()) {
+                let known = self.used.entry(*id).or_default();
+                *known = last_ms.max(*known);
+            }
         }
+    }
+
+    /// When an active rule was last used. `None` if the audit cannot observe it, and `Some(None)` if it saw no use.
+    pub fn last_use(&self, rule: &Rule) -> Option<Option<i64>> {
+        let last = self.used.get(&rule.id).copied();
+        let is_known = is_observable(self.active.policy.model(), rule) && !declares_zone(rule);
+        (last.is_some() || is_known).then_some(last)
     }
 
     /// Records the policy version before the oldest one seen so far. An unreadable version counts as having no rules.
@@ -135,17 +149,21 @@ impl<'p> RuleUsage<'p> {
             policy: self.active.name.clone(),
             unused: Vec::new(),
             idle_zones: Vec::new(),
-            used: (self.used.iter())
+            used: (self.used.keys())
                 .filter(|id| !policy.rule(**id).is_some_and(declares_zone))
                 .count(),
             not_observable: 0,
-            staged_deny_used: (self.used.iter())
+            staged_deny_used: (self.used.keys())
                 .filter_map(|id| policy.rule(*id))
                 .any(is_staged_deny),
             unreadable_versions: self.unreadable.clone(),
             gaps,
         };
-        for rule in policy.rules.iter().filter(|it| !self.used.contains(&it.id)) {
+        for rule in policy
+            .rules
+            .iter()
+            .filter(|it| !self.used.contains_key(&it.id))
+        {
             if let Body::Zone { zone, .. } = &rule.body {
                 let names = self.active.policy.names();
                 report.idle_zones.push(names.spell_context(zone.0));

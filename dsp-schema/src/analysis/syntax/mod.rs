@@ -7,6 +7,7 @@
 //! [allow|deny] SUBJECT [file:]read|write|execute PATH [owner UID] [phase PHASE] [at TIME]
 //! [allow|deny] SUBJECT [protocol:]PROTOCOL [OBJECT] [phase PHASE] [at TIME]
 //! [allow|deny] SUBJECT sctp OBJECT [port PORTS] [phase PHASE] [at TIME]
+//! [allow|deny] SUBJECT reach OBJECT [except ZONE...]
 //! ```
 
 mod clauses;
@@ -14,6 +15,7 @@ mod file;
 mod members;
 mod protocol;
 mod question;
+mod reach;
 mod tokens;
 mod verb;
 mod within;
@@ -64,6 +66,13 @@ fn read_members(
     words: &[Value],
     end: Range<usize>,
 ) -> Option<Vec<Vec<Query>>> {
+    if words
+        .get(1)
+        .is_some_and(|verb| verb.text.eq_ignore_ascii_case("reach"))
+    {
+        let topic = Topic::Reach(reader.reach_question(policy, words, end)?);
+        return Some(vec![queries([topic], &When::default(), &Within::default())]);
+    }
     let (before, mut all) = (reader.faults.len(), Vec::new());
     for (mut words, members) in reader.variants(policy, words)? {
         let mut queries = read_query(reader, policy, &mut words, end.clone())?;

@@ -251,6 +251,16 @@ pub fn meaning(refusal: &Denial) -> Meaning {
                  unblock`",
             ),
         ),
+        Reason::Quarantined => (
+            "one of the zones, or a zone that can write the file, is in quarantine",
+            Some(
+                "`dsictl zone list` for the reason; a security officer ends it with `dsictl zone restore`",
+            ),
+        ),
+        Reason::Activity => (
+            "it was allowed, and recorded because the zone has the audit level `activity`",
+            Some("`dsictl audit level` for the zones that are recorded"),
+        ),
         Reason::StagedDeny => (
             "it was allowed, and a staged deny would deny it",
             Some(
