@@ -69,7 +69,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .type_attribute("dsi.v1.CloudIdentity", STORED)
         .type_attribute("dsi.v1.Provider", format!("#[derive(Eq)] {STORED}"))
         .type_attribute("dsi.v1.Grant", format!("#[derive(Eq)] {STORED}"))
+        .field_attribute(
+            ".dsi.v1.Grant.zones",
+            r#"#[serde(skip_serializing_if = "Vec::is_empty")]"#,
+        )
         .type_attribute("dsi.v1.RecoveryKey", STORED)
+        .btree_map(".dsi.v1.ZoneQuarantineProgress")
         .skip_debug([".dsi.v1.RecoveryKey"])
         .btree_map(".dsi.v1.Grant")
         .btree_map(".dsi.v1.ListProvidersResponse")

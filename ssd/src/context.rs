@@ -61,6 +61,8 @@ pub struct Context {
     pub audit: Audit,
     /// The stored flows, events and alarms of the cluster.
     pub history: History,
+    /// The zones of limited administrators.
+    pub scopes: Arc<crate::scope::Limits>,
     /// The server's clock.
     pub clock: Clock,
 }

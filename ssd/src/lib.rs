@@ -29,6 +29,7 @@ pub mod history;
 pub mod identity;
 mod metrics;
 pub mod ops;
+mod scope;
 mod session;
 pub mod state;
 pub mod store;

@@ -2,7 +2,7 @@
 
 use dsi_netlink::Reason;
 
-use crate::v1::{AuditEvent, TailAuditRequest};
+use crate::v1::{AuditEvent, ReadAuditRequest, TailAuditRequest, ZoneRange};
 
 /// The class of a server's alarms about copied keys and tokens.
 pub const CERTIFICATE: &str = "certificate";
@@ -32,7 +32,20 @@ const ALARMING: [Reason; 5] = [
     Reason::KernelLabel,
 ];
 
+/// The reason of an event about an access that the audit level `activity` records. It is not a denial.
+pub const ACTIVITY: &str = "activity";
+
 impl AuditEvent {
+    /// Whether the source or the target is one of these zones, if any are given.
+    fn is_among(&self, zones: &[ZoneRange]) -> bool {
+        let has = |scid| {
+            zones
+                .iter()
+                .any(|range| (range.first..=range.last).contains(&scid))
+        };
+        zones.is_empty() || has(self.sscid) || has(self.tscid)
+    }
+
     /// Whether the event reports a forged label, a copied key or token, a refused address, an unconfined process, or a
     /// full table.
     pub fn is_alarm(&self) -> bool {
@@ -54,5 +67,18 @@ impl TailAuditRequest {
                 .scid
                 .is_none_or(|scid| [event.sscid, event.tscid].contains(&scid))
             && (!self.alarms || event.is_alarm())
+            && event.is_among(&self.zones)
+    }
+}
+
+impl ReadAuditRequest {
+    /// Whether an event passes all filters but the ID.
+    pub fn wants(&self, event: &AuditEvent) -> bool {
+        let unix_ms = event.time_unix_ns / 1_000_000;
+        [0, event.node_snid].contains(&self.node_snid)
+            && (self.since_unix_ms == 0 || self.since_unix_ms <= unix_ms)
+            && (self.until_unix_ms == 0 || unix_ms <= self.until_unix_ms)
+            && (self.classes.is_empty() || self.classes.contains(&event.class))
+            && event.is_among(&self.zones)
     }
 }

@@ -18,6 +18,8 @@ pub enum Level {
     Flows,
     /// All flows, each with its remote address and client port
     Connections,
+    /// The same, and the programs that a zone runs and the files that it changes
+    Activity,
 }
 
 impl Level {
@@ -29,6 +31,7 @@ impl Level {
             v1::AuditLevel::Denied => Some(Self::Denied),
             v1::AuditLevel::Flows => Some(Self::Flows),
             v1::AuditLevel::Connections => Some(Self::Connections),
+            v1::AuditLevel::Activity => Some(Self::Activity),
         }
     }
 }
@@ -40,6 +43,7 @@ impl From<Level> for v1::AuditLevel {
             Level::Denied => Self::Denied,
             Level::Flows => Self::Flows,
             Level::Connections => Self::Connections,
+            Level::Activity => Self::Activity,
         }
     }
 }
@@ -51,6 +55,7 @@ impl fmt::Display for Level {
             Self::Denied => "denied",
             Self::Flows => "flows",
             Self::Connections => "connections",
+            Self::Activity => "activity",
         })
     }
 }

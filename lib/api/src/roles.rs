@@ -85,7 +85,7 @@ pub fn named(roles: &BTreeSet<Role>) -> String {
 }
 
 /// The role that each method of the administrators' service requires.
-const METHODS: [(&str, Role); 36] = [
+const METHODS: [(&str, Role); 38] = [
     ("AddRoot", Role::SecurityOfficer),
     ("ApplyPolicy", Role::Policy),
     ("ApproveNode", Role::Operate),
@@ -107,12 +107,14 @@ const METHODS: [(&str, Role); 36] = [
     ("ListPolicies", Role::Read),
     ("ListRoots", Role::Read),
     ("ListServers", Role::Read),
+    ("QuarantineZones", Role::Operate),
     ("ReadAudit", Role::Read),
     ("ReadJournal", Role::Read),
     ("RemoveAdministrator", Role::SecurityOfficer),
     ("RemoveNode", Role::Operate),
     ("RemoveServer", Role::SecurityOfficer),
     ("RenewCertificate", Role::Read),
+    ("RestoreZones", Role::SecurityOfficer),
     ("RetireRoot", Role::SecurityOfficer),
     ("RotateKeys", Role::Operate),
     ("SetNodeId", Role::Operate),
@@ -125,7 +127,7 @@ const METHODS: [(&str, Role); 36] = [
 ];
 
 /// The required roles for the services of audit.proto. No two services have a method of the same name.
-const AUDIT_METHODS: [(&str, Role); 11] = [
+const AUDIT_METHODS: [(&str, Role); 12] = [
     ("AcknowledgeAlarms", Role::Operate),
     ("Capture", Role::SecurityOfficer),
     ("FollowFlows", Role::Read),
@@ -135,6 +137,7 @@ const AUDIT_METHODS: [(&str, Role); 11] = [
     ("ListRuleUses", Role::Read),
     ("ListSockets", Role::Read),
     ("QueryFlows", Role::Read),
+    ("ReadEnforcement", Role::Read),
     ("SetAuditLevel", Role::Operate),
     ("SubmitAlarm", Role::Ids),
 ];
@@ -182,6 +185,61 @@ const LOGIN_METHODS: [(&str, Role); 6] = [
 
 /// The required roles for the administrators' service of recovery.proto.
 const RECOVERY_METHODS: [(&str, Role); 1] = [("SetRecoveryKey", Role::SecurityOfficer)];
+
+/// The methods that give an administrator who is limited to zones only what concerns those. All others are refused to them.
+pub const SCOPED: [&str; 17] = [
+    "FollowFlows",
+    "GetHostNames",
+    "GetPolicy",
+    "GetStatus",
+    "GetZoneFindings",
+    "ListAlarms",
+    "ListNodes",
+    "ListPolicies",
+    "ListPools",
+    "ListProcesses",
+    "ListSockets",
+    "LogOut",
+    "QuarantineZones",
+    "QueryFlows",
+    "ReadAudit",
+    "RenewCertificate",
+    "TailAudit",
+];
+
+/// The most names in the list of zones that an administrator is limited to.
+const MAX_LIMIT: usize = 256;
+
+/// Why roles cannot be limited to some zones.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadLimit {
+    /// The role acts on the whole cluster.
+    #[error("the role `{0}` cannot be limited to zones; only `read` and `operate` can")]
+    Role(Role),
+    /// The text cannot be a name in a policy.
+    #[error("`{}` is not the name of a zone, group, account or include", .0.escape_debug())]
+    Name(String),
+    /// The list is too long.
+    #[error("at most {MAX_LIMIT} zones can be listed; name a group of the policy instead")]
+    TooMany,
+}
+
+/// Checks that these roles can be limited to these zones. An empty list is no limit.
+pub fn check_limit(roles: &BTreeSet<Role>, zones: &[String]) -> Result<(), BadLimit> {
+    let is_in_name = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
+    let is_name = |name: &str| (1..=128).contains(&name.len()) && name.chars().all(is_in_name);
+    if let Some(name) = zones.iter().find(|name| !is_name(name)) {
+        return Err(BadLimit::Name(name.chars().take(128).collect()));
+    }
+    match roles
+        .iter()
+        .find(|role| !matches!(role, Role::Read | Role::Operate))
+    {
+        Some(role) if !zones.is_empty() => Err(BadLimit::Role(*role)),
+        _ if zones.len() > MAX_LIMIT => Err(BadLimit::TooMany),
+        _ => Ok(()),
+    }
+}
 
 /// The role that a method requires.
 pub fn needed(method: &str) -> Option<Role> {

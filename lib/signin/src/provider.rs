@@ -185,6 +185,8 @@ fn check_grant(provider: &Provider, grant: &Grant) -> Result<(), String> {
     if grant.roles.is_empty() {
         return Err("it needs `roles`".to_owned());
     }
+    let roles = roles(std::slice::from_ref(grant));
+    dsi_api::roles::check_limit(&roles, &grant.zones).map_err(|error| error.to_string())?;
     if let Some((name, _)) = (grant.claims.iter()).find(|(_, it)| it.is_empty() || it.contains('*'))
     {
         return Err(format!(

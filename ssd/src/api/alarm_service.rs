@@ -11,6 +11,7 @@ use super::authz::AdminAction;
 use super::status::invalid;
 use crate::context::Context;
 use crate::detection::{AlarmError, AlarmStore};
+use crate::scope::{Limit, Redact as _};
 use crate::state::Command;
 
 /// The maximum size of an `Alarms` request in bytes: enough to acknowledge every alarm at once.
@@ -46,7 +47,15 @@ impl alarms_server::Alarms for AlarmService {
         &self,
         request: Request<v1::ListAlarmsRequest>,
     ) -> Result<Response<v1::ListAlarmsResponse>, Status> {
-        let alarms = self.alarms.list(request.get_ref().acknowledged_too).await?;
+        let mut alarms = self.alarms.list(request.get_ref().acknowledged_too).await?;
+        if let Some(limit) = Limit::of(&request) {
+            for alarm in std::mem::take(&mut alarms) {
+                // An open alarm can outlast its zone, and go on for the next one with that ScID.
+                let was_own = limit.at(alarm.first_unix_ms).await.owns(alarm.scid);
+                let scope = limit.at(alarm.last_unix_ms).await;
+                alarms.extend(alarm.redact(&scope).filter(|_| was_own));
+            }
+        }
         Ok(Response::new(v1::ListAlarmsResponse { alarms }))
     }
 

@@ -76,6 +76,7 @@ impl Caller {
                  gets it",
                 roles::named(&roles)
             ),
+            NotAllowed::Limited { .. } => why.to_string(),
             NotAllowed::Ended { .. } => format!("the login of `{name}` has expired; {again}"),
             _ => format!("the login of `{name}` was revoked; {again}"),
         })
@@ -270,27 +271,16 @@ impl Keeper {
             true => Role::Ids,
             false => role,
         };
-        if let Err(why) = self.may(&caller, role) {
+        let zones = match self.may(&caller, role, &act.does) {
+            Ok(zones) => zones,
             // An earlier attempt of this request may have removed the caller's own role.
-            if self.is_done(id) {
-                return Err(already_done(&why.to_string()));
-            }
-            let cause = why.cause();
-            self.metrics
-                .administrators_refused
-                .get_or_create(&Cause { cause })
-                .inc();
-            let status = caller.refusal(why);
-            tracing::warn!(
-                administrator = act.by,
-                from = act.from,
-                method = act.does,
-                "{}",
-                status.message()
-            );
-            self.note(act, &status).await;
-            return Err(status);
+            Err(why) if self.is_done(id) => return Err(already_done(&why.to_string())),
+            Err(why) => return Err(self.refuse(&caller, act, why).await),
+        };
+        if let Some(limit) = self.context.scopes.of(&self.context.store, zones.clone()) {
+            request.extensions_mut().insert(limit);
         }
+        let method = act.does.clone();
         if !caller.is_login {
             self.context.history.note_expiry(&caller.key, caller.ends);
         }
@@ -321,7 +311,7 @@ impl Keeper {
             let act = journalled.lock().clone();
             self.note(act, &status).await;
         }
-        let revoked = self.revoked(caller, role);
+        let revoked = self.revoked(caller, role, method, zones);
         Ok(answer.map(|body| {
             Body::new(Revocable {
                 body,
@@ -330,6 +320,25 @@ impl Keeper {
                 over: false,
             })
         }))
+    }
+
+    /// Counts, logs and journals a request that the caller may not make.
+    async fn refuse(&self, caller: &Caller, act: Act, why: NotAllowed) -> Status {
+        let cause = why.cause();
+        self.metrics
+            .administrators_refused
+            .get_or_create(&Cause { cause })
+            .inc();
+        let status = caller.refusal(why);
+        tracing::warn!(
+            administrator = act.by,
+            from = act.from,
+            method = act.does,
+            "{}",
+            status.message()
+        );
+        self.note(act, &status).await;
+        status
     }
 
     /// Gives a login's caller the person's name. Returns the provider's subject, or an empty text.
@@ -357,7 +366,8 @@ impl Keeper {
         member.is_some_and(|it| it.is_detector())
     }
 
-    fn may(&self, caller: &Caller, role: Role) -> Result<(), NotAllowed> {
+    /// Checks that the caller may call a method. Returns the zones that they are limited to, which are none if they are not.
+    fn may(&self, caller: &Caller, role: Role, method: &str) -> Result<Vec<String>, NotAllowed> {
         // A connection can outlive the certificate with which it was opened.
         let now_unix_ms = self.context.clock.unix_ms();
         if caller.ends <= now_unix_ms / 1000 {
@@ -365,7 +375,13 @@ impl Keeper {
             return Err(NotAllowed::Ended { name });
         }
         let state = self.context.store.state();
-        state.check_role((&caller.name, &caller.key), role, now_unix_ms)
+        state.check_role((&caller.name, &caller.key), role, now_unix_ms)?;
+        let zones = state.zones_of_role((&caller.name, &caller.key), role);
+        if !zones.is_empty() && !roles::SCOPED.contains(&method) {
+            let name = caller.name.clone();
+            return Err(NotAllowed::Limited { name, zones });
+        }
+        Ok(zones)
     }
 
     /// Registers the caller as the first administrator if there is none. The caller must be the cluster's founder,
@@ -403,12 +419,24 @@ impl Keeper {
     }
 
     /// Completes when the caller is no longer authorized to receive the response.
-    async fn revoked(self: Arc<Self>, caller: Caller, role: Role) -> Status {
+    async fn revoked(
+        self: Arc<Self>,
+        caller: Caller,
+        role: Role,
+        method: String,
+        zones: Vec<String>,
+    ) -> Status {
         let mut revisions = self.context.store.revisions();
         loop {
             revisions.mark_unchanged();
-            if let Err(why) = self.may(&caller, role) {
-                return caller.refusal(why);
+            match self.may(&caller, role, &method) {
+                Err(why) => return caller.refusal(why),
+                Ok(now) if now != zones => {
+                    return Status::permission_denied(
+                        "your zones have changed; run the command again",
+                    );
+                }
+                Ok(_) => {}
             }
             tokio::select! {
                 changed = revisions.changed() => if changed.is_err() {

@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 
 use crate::context::Context;
 use crate::history::{Filter, History, HistoryError, Query};
+use crate::scope::Limit;
 use crate::store::Standing;
 
 /// The maximum number of flow queries that run at the same time; others wait. A query may use two cores and about 100
@@ -71,8 +72,10 @@ impl Flows for FlowsService {
         &self,
         request: Request<v1::QueryFlowsRequest>,
     ) -> Result<Response<v1::QueryFlowsResponse>, Status> {
+        let zones = Limit::of(&request);
         let request = request.into_inner();
         let query = Query {
+            zones,
             filter: checked(&request.filter.unwrap_or_default())?,
             limit: request.limit as usize,
             merge_nodes: request.merge_nodes,
@@ -86,6 +89,7 @@ impl Flows for FlowsService {
         request: Request<v1::FlowFilter>,
     ) -> Result<Response<Self::FollowFlowsStream>, Status> {
         let filter = checked(request.get_ref())?;
+        let limit = Limit::of(&request);
         let place = self.followers.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
                 "too many clients follow flows: the server's limit is {MAX_FOLLOWERS}"
@@ -97,7 +101,7 @@ impl Flows for FlowsService {
         tokio::spawn(async move {
             let _place = place;
             let why = tokio::select! {
-                () = follow(&filter, records, &client) => return,
+                () = follow(&filter, limit.as_deref(), records, &client) => return,
                 () = shutdown.cancelled() => "the server is shutting down",
                 _ = standing.wait_for(|standing| *standing != Standing::Leads) => "this server is no longer the leader",
             };
@@ -113,12 +117,21 @@ impl Flows for FlowsService {
         let since_ms = request.get_ref().since_unix_ms;
         self.run(move |history| history.rule_uses(since_ms)).await
     }
+
+    async fn read_enforcement(
+        &self,
+        request: Request<v1::ReadEnforcementRequest>,
+    ) -> Result<Response<v1::EnforcementRecord>, Status> {
+        let since_ms = request.get_ref().since_unix_ms;
+        self.run(move |history| history.enforcement(since_ms)).await
+    }
 }
 
 /// Sends matching flows until the client disconnects. Never waits for the client: records that do not fit into its
 /// queue are counted as skipped.
 async fn follow(
     filter: &Filter,
+    limit: Option<&Limit>,
     mut records: broadcast::Receiver<Arc<[HistoryRecord]>>,
     client: &mpsc::Sender<Followed>,
 ) {
@@ -137,8 +150,12 @@ async fn follow(
             Ok(group) => {
                 for record in group.iter() {
                     match &record.body {
-                        Some(Body::Flow(flow)) if filter.matches(flow) => {
-                            response.flows.push(flow.clone());
+                        Some(Body::Flow(flow)) => {
+                            let scope = match limit {
+                                Some(limit) => Some(limit.scope(flow.policy_version).await),
+                                None => None,
+                            };
+                            response.flows.extend(filter.select(flow, scope.as_deref()));
                         }
                         Some(Body::Loss(loss)) => response.losses.push(*loss),
                         _ => {}

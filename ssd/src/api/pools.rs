@@ -166,11 +166,14 @@ impl Pools for PoolService {
         request: Request<v1::ListPoolsRequest>,
     ) -> Result<Response<v1::ListPoolsResponse>, Status> {
         let (state, mut response) = (self.context.store.state(), v1::ListPoolsResponse::default());
-        let pools = state.pools().by_name.iter();
-        response.pools = pools
-            .map(|(name, it)| self.describe(&state, name, it))
-            .collect();
-        response.blocked.clone_from(&state.pools().blocked);
+        // A limited administrator gets only the times, by which records are matched with nodes' names.
+        if crate::scope::Limit::of(&request).is_none() {
+            let pools = state.pools().by_name.iter();
+            response.pools = pools
+                .map(|(name, it)| self.describe(&state, name, it))
+                .collect();
+            response.blocked.clone_from(&state.pools().blocked);
+        }
         if request.get_ref().join_times {
             let holders = state.pools().holders.iter();
             let joined = holders.map(|(snid, it)| (*snid, it.certified.saturating_mul(1000)));

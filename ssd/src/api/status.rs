@@ -8,6 +8,7 @@ use crate::error::StoreError;
 use crate::state::administrators::AdministratorsRejection;
 use crate::state::network::NetworkRejection;
 use crate::state::servers::ServersRejection;
+use crate::state::zone_quarantine::ZoneQuarantineRejection;
 use crate::state::{LoginRejection, Outcome, PoolRejection, Rejection};
 use crate::store::ProposeError;
 
@@ -87,6 +88,7 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
             AdministratorsRejection::TokenUnknown { .. }
             | AdministratorsRejection::TokenExpired { .. } => Status::unauthenticated(message),
             AdministratorsRejection::NoSuchAdministrator { .. } => Status::not_found(message),
+            AdministratorsRejection::Limit(_) => Status::invalid_argument(message),
             AdministratorsRejection::LastOfficer { .. } => Status::failed_precondition(message),
         },
         Rejection::Network(rejection) => match rejection {
@@ -111,11 +113,14 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
         | Rejection::Grant
         | Rejection::NotApproved { .. }
         | Rejection::OtherSource { .. } => Status::permission_denied(message),
-        Rejection::SnIdsExhausted | Rejection::EpochsExhausted(_) => {
+        Rejection::SnIdsExhausted
+        | Rejection::EpochsExhausted(_)
+        | Rejection::ZoneQuarantine(ZoneQuarantineRejection::TooMany(_)) => {
             Status::resource_exhausted(message)
         }
         Rejection::AlreadyJoined { .. }
         | Rejection::AuditLevel(_)
+        | Rejection::ZoneQuarantine(_)
         | Rejection::NotAttested { .. }
         | Rejection::OtherKey { .. }
         | Rejection::RotationUnderWay { .. }

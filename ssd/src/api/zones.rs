@@ -14,6 +14,7 @@ use super::authz::{AdminAction, extension};
 use super::node_certificates::CallingNode;
 use super::status::status_of_rejection;
 use crate::context::Context;
+use crate::scope::Limit;
 use crate::state::{Command, Rejection, SnId};
 use crate::store::Store;
 
@@ -88,6 +89,9 @@ impl Zones for ZoneService {
         &self,
         request: Request<v1::GetZoneFindingsRequest>,
     ) -> Result<Response<v1::ZoneFindings>, Status> {
+        if Limit::of(&request).is_some() {
+            return Ok(Response::new(v1::ZoneFindings::default()));
+        }
         let Context {
             zones,
             store,
@@ -139,7 +143,9 @@ impl Zones for ZoneService {
         &self,
         request: Request<v1::Hosts>,
     ) -> Result<Response<v1::Hosts>, Status> {
+        let limit = Limit::of(&request);
         let hosts = self.context.hosts.find(request.into_inner().hosts);
+        let hosts = Limit::filter(limit, hosts).await;
         Ok(Response::new(hosts.into()))
     }
 }

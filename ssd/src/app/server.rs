@@ -108,6 +108,7 @@ impl Server {
         let context = Context {
             vitals: store.network.vitals(),
             introductions: Arc::default(),
+            scopes: Arc::default(),
             changes: Arc::new(NodeMapHistory::new(config.keys_in_advance)),
             limits: Arc::default(),
             reports: Arc::default(),

@@ -77,6 +77,11 @@ impl Components {
         tasks.spawn(async move {
             leadership::while_leading(driven.store.standing(), || tunnel::drive(&driven)).await;
         });
+        let driven = context.clone();
+        tasks.spawn(async move {
+            let record = || crate::controllers::enforcement::record(&driven);
+            leadership::while_leading(driven.store.standing(), record).await;
+        });
         let (shown, showing) = (context.clone(), metrics.clone());
         tasks.spawn(async move { network::show(&shown, &showing).await });
         let (driven, raising) = (context.clone(), alarms.clone());

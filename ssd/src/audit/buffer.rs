@@ -70,13 +70,19 @@ pub(super) struct DenialFilter {
 }
 
 impl DenialFilter {
-    /// Whether the event is a denial to count. Events of staged rules are not, because the access was allowed.
+    /// Whether the event is a denial by the policy. Staged rules and recorded activity deny nothing, and a quarantine is
+    /// not the policy's.
     pub(super) fn has(&self, event: &AuditEvent) -> bool {
-        let is_staged = [Reason::StagedDeny, Reason::StagedGrant]
-            .iter()
-            .any(|staged| staged.name() == event.reason);
+        let is_other = [
+            Reason::StagedDeny,
+            Reason::StagedGrant,
+            Reason::Activity,
+            Reason::Quarantined,
+        ]
+        .iter()
+        .any(|reason| reason.name() == event.reason);
         let of_these = |snid| self.nodes.is_empty() || self.nodes.contains(&snid);
-        let is_refusal = !is_staged && event.reason != UNCONFINED && event.class != LIMIT;
+        let is_refusal = !is_other && event.reason != UNCONFINED && event.class != LIMIT;
         event.policy_version == self.policy_version && is_refusal && of_these(event.node_snid)
     }
 }

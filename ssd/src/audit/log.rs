@@ -218,6 +218,15 @@ impl Audit {
         &self,
         request: TailAuditRequest,
     ) -> Result<mpsc::Receiver<AuditEvent>, TooManyReaders> {
+        self.subscribe_replaying(request.clone(), |event| request.wants(event))
+    }
+
+    /// The same, with another choice of the older events.
+    pub(crate) fn subscribe_replaying(
+        &self,
+        request: TailAuditRequest,
+        is_replayed: impl Fn(&AuditEvent) -> bool,
+    ) -> Result<mpsc::Receiver<AuditEvent>, TooManyReaders> {
         let mut shared = self.shared.lock();
         shared.readers.retain(|reader| !reader.queue.is_closed());
         if shared.readers.len() >= MAX_READERS {
@@ -229,7 +238,7 @@ impl Audit {
             .ring
             .iter()
             .rev()
-            .filter(|event| request.wants(event))
+            .filter(|event| is_replayed(event))
             .take(replay.min(READER_QUEUE / 2))
             .collect();
         for event in newest.into_iter().rev() {

@@ -21,4 +21,4 @@ mod sanitize;
 mod tests;
 
 pub(crate) use log::Received;
-pub(crate) use log::{Audit, AuditLimits, HistoryError};
+pub(crate) use log::{Audit, AuditLimits, HistoryError, TooManyReaders};

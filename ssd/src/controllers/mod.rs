@@ -2,6 +2,7 @@
 
 pub(crate) mod announcements;
 pub(crate) mod concerns;
+pub(crate) mod enforcement;
 pub mod history_copies;
 pub mod identities;
 pub(crate) mod key_renewal;

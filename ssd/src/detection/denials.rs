@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 
-use dsi_api::audit::{ADDRESS, CERTIFICATE, FLOWS_EVICTED, LIMIT, SOCKETS_FULL, UNCONFINED};
+use dsi_api::audit::{
+    ACTIVITY, ADDRESS, CERTIFICATE, FLOWS_EVICTED, LIMIT, SOCKETS_FULL, UNCONFINED,
+};
 use dsi_api::v1::{AuditEvent, Severity};
 use dsi_engine::{Interface, ScId};
 
@@ -45,7 +47,7 @@ impl Denials {
             CERTIFICATE => found.push(copied_identity(event)),
             ADDRESS => found.push(refused_address(event)),
             LIMIT => found.extend(full_table(event)),
-            _ if [UNCONFINED, "lost"].contains(&event.reason.as_str()) => {}
+            _ if [ACTIVITY, UNCONFINED, "lost"].contains(&event.reason.as_str()) => {}
             _ => {
                 found.extend(self.burst(event, at_ms));
                 found.extend(self.forgery(event, at_ms));

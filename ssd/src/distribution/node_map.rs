@@ -130,6 +130,7 @@ impl NodeMapHistory {
             phase: state.nodes().get(&snid)?.phase.name().to_owned(),
             on_demand: tag.on_demand,
             blocked: known.blocked(state),
+            quarantine: state.zone_quarantines().message(),
             ..v1::Peers::default()
         };
         let changes = known.since(&base.hash);

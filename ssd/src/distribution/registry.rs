@@ -3,6 +3,9 @@
 //! The registry is kept in memory only, because managers report again when they reconnect. If a node gets a second stream,
 //! that one counts and the older one is closed.
 
+mod enforcement;
+mod quarantine;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +17,7 @@ use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::quarantine::Quarantining;
 use crate::metrics::Metrics;
 use crate::state::{Node, SnId, State};
 
@@ -108,6 +112,8 @@ struct Live {
     /// The newest policy image version that the node reads.
     image_format: u32,
     scan: Option<v1::ProcessScan>,
+    quarantine: v1::QuarantineReport,
+    boot_id: String,
     lacks_module: bool,
     health: Health,
 }
@@ -203,6 +209,8 @@ impl ManagerRegistry {
             live.report = hello.into();
             live.image_format = hello.image_format;
             live.scan = None;
+            live.quarantine = v1::QuarantineReport::default();
+            live.boot_id = one_line(&hello.boot_id, 64);
             let connected = self.metrics.managers.get();
             if let Some(Returning { most, .. }) = &mut shared.returning
                 && connected > most.0

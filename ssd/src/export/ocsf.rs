@@ -333,7 +333,11 @@ fn denial(event: &AuditEvent, names: &BatchNames) -> Event {
         json["dst_endpoint"]["hostname"] = json!(event.path);
     }
     Event {
-        code: "denial",
+        code: if event.reason == dsi_api::audit::ACTIVITY {
+            "activity"
+        } else {
+            "denial"
+        },
         unix_ms: event.time_unix_ns / 1_000_000,
         severity: if event.is_alarm() {
             Severity::High

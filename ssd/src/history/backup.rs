@@ -16,8 +16,14 @@ fn is_open_alarm(fact: &HistoryFact) -> bool {
         && Alarm::decode(&*fact.value).is_ok_and(|alarm| alarm.acknowledged_by.is_empty())
 }
 
+fn is_enforcement(fact: &HistoryFact) -> bool {
+    [Kind::Sample, Kind::Watch]
+        .iter()
+        .any(|kind| fact.key.first() == Some(&(*kind as u8)))
+}
+
 impl History {
-    /// Passes the open alarms to `take`, or with `is_whole` everything, until `take` returns false. This call blocks the
+    /// Passes the open alarms and the enforcement record to `take`, or with `is_whole` everything, until `take` returns false. This call blocks the
     /// thread.
     pub(crate) fn back_up(
         &self,
@@ -37,7 +43,7 @@ impl History {
             };
             let (facts, _) = opened.facts.read().since(0, usize::MAX);
             for fact in facts {
-                if is_whole || is_open_alarm(&fact) {
+                if is_whole || is_open_alarm(&fact) || is_enforcement(&fact) {
                     let length = fact.encoded_len();
                     response.facts.push(fact);
                     if !added(&mut response, length) {

@@ -32,6 +32,10 @@ pub(super) enum Kind {
     RuleHorizon = b'h',
     /// This fact's version is the time at which a rule was last used.
     Rule = b'r',
+    /// A sample of the enforcement record, by its time.
+    Sample = b's',
+    /// A watch of the enforcement record, by its start. This fact's version is its end.
+    Watch = b'w',
 }
 
 impl Kind {
@@ -128,7 +132,7 @@ impl Facts {
         (facts, change)
     }
 
-    fn all(&self, kind: Kind) -> impl Iterator<Item = (&Vec<u8>, &Fact)> {
+    pub(super) fn all(&self, kind: Kind) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Fact)> {
         self.by_key.range(vec![kind as u8]..vec![kind as u8 + 1])
     }
 

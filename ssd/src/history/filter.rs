@@ -1,6 +1,7 @@
 //! Validates a flow filter, and matches flows against it.
 
 use dsi_api::v1::{Flow, FlowFilter, FlowVerdict};
+use dsp_schema::policy::Scope;
 
 use super::row::Row;
 
@@ -94,8 +95,14 @@ impl Filter {
         })
     }
 
-    pub(crate) fn matches(&self, flow: &Flow) -> bool {
-        self.matches_row(&Row::new(flow))
+    /// The flow if it matches, as a scope sees it if there is one.
+    pub(crate) fn select(&self, flow: &Flow, scope: Option<&Scope>) -> Option<Flow> {
+        let mut row = Row::new(flow);
+        let Some(scope) = scope else {
+            return self.matches_row(&row).then(|| flow.clone());
+        };
+        row.key = row.key.redact(scope)?;
+        self.matches_row(&row).then(|| row.flow(flow.node_snid))
     }
 
     #[inline]

@@ -12,6 +12,7 @@
 
 mod backup;
 mod block;
+mod enforcement;
 mod events;
 mod facts;
 mod file;
@@ -129,6 +130,8 @@ struct Handle {
     copies: watch::Sender<Copies>,
     threads: Arc<Semaphore>,
     queued: Arc<Semaphore>,
+    /// How far this server's newest watch of the nodes has come.
+    watching: Mutex<dsi_api::v1::Watch>,
 }
 
 impl Handle {
@@ -176,6 +179,7 @@ impl History {
             copies: watch::Sender::default(),
             threads: Arc::new(Semaphore::new(MAX_THREADS)),
             queued: Arc::new(Semaphore::new(MAX_QUEUED)),
+            watching: Mutex::default(),
         }))
     }
 

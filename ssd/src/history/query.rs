@@ -2,9 +2,10 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use dsi_api::v1::{Flow, FlowLoss};
+use dsp_schema::policy::Scope;
 use hashbrown::HashMap;
 use redb::Error;
 
@@ -13,6 +14,7 @@ use super::file::{Block, Snapshot};
 use super::filter::Filter;
 use super::rollup::{Entry, Rollup, UsableRollups};
 use super::row::{Key, Row, Sum};
+use crate::scope::Limit;
 
 /// The most flows in a response, which is then under 8 MiB.
 const MAX_FLOWS: usize = 50_000;
@@ -35,6 +37,8 @@ pub(crate) struct Query {
     pub(crate) limit: usize,
     pub(crate) merge_nodes: bool,
     pub(crate) merge_addresses: bool,
+    /// The zones that the caller is limited to.
+    pub(crate) zones: Option<Arc<Limit>>,
 }
 
 /// The sums of flows that one worker thread of a query has computed.
@@ -46,6 +50,8 @@ struct Sums {
     started: HashMap<u32, usize>,
     /// The number of rows that match the filter.
     matched: u64,
+    /// The caller's scope under each policy version so far.
+    scopes: HashMap<u64, Arc<Scope>>,
 }
 
 impl Sums {
@@ -58,6 +64,14 @@ impl Sums {
             records,
         }: Entry,
     ) {
+        if let Some(limit) = &query.zones {
+            let scope = self.scopes.entry(row.key.policy_version());
+            let scope = scope.or_insert_with_key(|version| limit.scope_blocking(*version));
+            let Some(key) = row.key.redact(scope) else {
+                return;
+            };
+            row.key = key;
+        }
         if !query.filter.matches_row(&row) {
             return;
         }

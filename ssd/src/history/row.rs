@@ -3,7 +3,8 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use dsi_api::v1::Flow;
-use dsi_engine::Reason;
+use dsi_engine::{Reason, ScId};
+use dsp_schema::policy::Scope;
 
 const FIXED: usize = 48;
 const ADDRESS: usize = 16;
@@ -58,6 +59,27 @@ impl Key {
 
     pub(super) fn verdict(&self) -> u32 {
         (self.0[1] >> 56) as u32 & 0xf
+    }
+
+    pub(super) fn policy_version(&self) -> u64 {
+        self.0[2]
+    }
+
+    /// What a scope may see of the flow; `None` if neither end is its own.
+    pub(super) fn redact(mut self, scope: &Scope) -> Option<Self> {
+        let ends = self.scids();
+        if !ends.iter().any(|scid| scope.owns(*scid)) {
+            return None;
+        }
+        if !ends
+            .iter()
+            .all(|scid| scope.owns(*scid) || ScId(*scid) == ScId::OUTSIDE)
+        {
+            self.clear_address();
+        }
+        let [source, target] = ends.map(|scid| u64::from(scope.shown(scid)));
+        self.0[0] = source | target << 32;
+        Some(self)
     }
 
     pub(super) fn clear_nodes(&mut self) {

@@ -233,7 +233,8 @@ impl<'a> Tables<'a> {
         }
         self.remove(keys)?;
 
-        let (keys, horizon) = self.facts.read().excess(oldest_ms);
+        let (mut keys, horizon) = self.facts.read().excess(oldest_ms);
+        keys.extend(self.facts.read().excess_enforcement(now_ms));
         for key in keys {
             self.facts.write().remove(&key);
             self.stored_facts.remove(&*key)?;

@@ -83,6 +83,9 @@ pub(super) async fn receive(
                     contacts.request(&snids);
                     context.introductions.introduce(snid, &snids);
                 }
+                from_manager::Body::Quarantine(report) => {
+                    session.report_quarantine(report, context.clock.unix_ms());
+                }
                 from_manager::Body::Heartbeat(_) => context.managers.count_heartbeat(),
                 from_manager::Body::Addresses(report) => {
                     if !reporter.addresses(&report) {

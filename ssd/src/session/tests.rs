@@ -208,6 +208,7 @@ impl PendingDelivery {
         let context = Context {
             vitals: Default::default(),
             introductions: Arc::default(),
+            scopes: Arc::default(),
             changes: Arc::new(NodeMapHistory::new(if contacts.is_some() {
                 0
             } else {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsi_api::roles::{Role, named};
+use dsi_api::roles::{BadLimit, Role, check_limit, named};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
@@ -20,6 +20,9 @@ pub struct Administrator {
     pub key: String,
     /// When the administrator was added, ms since 1970.
     pub since_unix_ms: i64,
+    /// The zones, groups, accounts and includes that the administrator is limited to; empty: all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<String>,
 }
 
 impl Administrator {
@@ -36,6 +39,8 @@ struct Token {
     expires_unix_ms: i64,
     created_by: String,
     roles: BTreeSet<Role>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    zones: Vec<String>,
 }
 
 /// The administrators, and the tokens that enrol new ones.
@@ -63,6 +68,9 @@ pub enum AdministratorsCommand {
         name: String,
         /// The new administrator's roles.
         roles: BTreeSet<Role>,
+        /// The zones that the new administrator is limited to; empty: all.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        zones: Vec<String>,
         /// SHA-256 of the token's secret.
         hash: [u8; 32],
         /// When the token expires.
@@ -89,12 +97,26 @@ pub enum AdministratorsCommand {
         name: String,
         /// The new roles.
         roles: BTreeSet<Role>,
+        /// The zones that the administrator is now limited to; empty: all; none: the same as before.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        zones: Option<Vec<String>>,
     },
     /// Removes an administrator, and revokes the unused tokens that they created.
     Remove {
         /// The administrator's name.
         name: String,
     },
+}
+
+impl AdministratorsCommand {
+    /// Whether it sets or removes a limit to zones.
+    pub(super) fn has_zones(&self) -> bool {
+        match self {
+            Self::CreateToken { zones, .. } => !zones.is_empty(),
+            Self::SetRoles { zones, .. } => zones.is_some(),
+            Self::Found { .. } | Self::Join { .. } | Self::Remove { .. } => false,
+        }
+    }
 }
 
 /// Why a client is not authorized for a request.
@@ -139,6 +161,14 @@ pub enum NotAllowed {
         /// The roles that the administrator has.
         roles: BTreeSet<Role>,
     },
+    /// The method does not know scopes.
+    #[error("this concerns the whole cluster, but `{name}` is limited to the zones {}", zones.join(", "))]
+    Limited {
+        /// The administrator's name.
+        name: String,
+        /// The zones that the administrator is limited to.
+        zones: Vec<String>,
+    },
 }
 
 impl NotAllowed {
@@ -150,6 +180,7 @@ impl NotAllowed {
             Self::Suspended { .. } => "suspended",
             Self::Ended { .. } => "ended",
             Self::Lacks { .. } => "role",
+            Self::Limited { .. } => "zones",
         }
     }
 }
@@ -185,6 +216,9 @@ pub enum AdministratorsRejection {
         /// The name that was not found.
         name: String,
     },
+    /// The roles cannot be limited to these zones.
+    #[error(transparent)]
+    Limit(#[from] BadLimit),
     /// No security officer would be left to manage the administrators.
     #[error(
         "`{name}` is the only administrator with the role `{}`; grant it to another administrator first",
@@ -261,12 +295,14 @@ impl Administrators {
             AdministratorsCommand::CreateToken {
                 name,
                 roles,
+                zones,
                 hash,
                 expires_unix_ms,
                 created_by,
                 now_unix_ms,
             } => {
                 self.check_free(name)?;
+                check_limit(roles, zones)?;
                 after
                     .tokens
                     .retain(|_, token| token.expires_unix_ms > *now_unix_ms);
@@ -275,6 +311,7 @@ impl Administrators {
                     expires_unix_ms: *expires_unix_ms,
                     created_by: created_by.clone(),
                     roles: roles.clone(),
+                    zones: zones.clone(),
                 };
                 after.tokens.insert(name.clone(), token);
             }
@@ -286,15 +323,19 @@ impl Administrators {
             } => {
                 let roles = self.check_token(name, hash, *now_unix_ms)?.clone();
                 self.check_free(name)?;
-                after.tokens.remove(name);
-                after.add(name, key, roles, *now_unix_ms);
+                let zones = after.tokens.remove(name).map(|token| token.zones);
+                after.add(name, key, roles, *now_unix_ms).zones = zones.unwrap_or_default();
             }
-            AdministratorsCommand::SetRoles { name, roles } => {
+            AdministratorsCommand::SetRoles { name, roles, zones } => {
                 let Some(found) = after.members.get_mut(name) else {
                     let name = name.clone();
                     return Err(AdministratorsRejection::NoSuchAdministrator { name });
                 };
                 found.roles.clone_from(roles);
+                if let Some(zones) = zones {
+                    found.zones.clone_from(zones);
+                }
+                check_limit(roles, &found.zones)?;
                 after.check_officer(name)?;
             }
             AdministratorsCommand::Remove { name } => {
@@ -322,13 +363,23 @@ impl Administrators {
         self
     }
 
-    fn add(&mut self, name: &str, key: &str, roles: BTreeSet<Role>, since_unix_ms: i64) {
+    fn add(
+        &mut self,
+        name: &str,
+        key: &str,
+        roles: BTreeSet<Role>,
+        since_unix_ms: i64,
+    ) -> &mut Administrator {
         let administrator = Administrator {
             roles,
             key: key.to_owned(),
             since_unix_ms,
+            zones: Vec::new(),
         };
-        self.members.insert(name.to_owned(), administrator);
+        self.members
+            .entry(name.to_owned())
+            .insert_entry(administrator)
+            .into_mut()
     }
 
     fn check_free(&self, name: &str) -> Result<(), AdministratorsRejection> {

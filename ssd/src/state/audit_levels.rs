@@ -68,6 +68,26 @@ impl State {
         }
     }
 
+    /// Gives the level `activity` on all nodes to as many of these zones as there is room for.
+    pub(super) fn recording_activity(&self, scids: impl Iterator<Item = u32>) -> Change {
+        let mut settings: Vec<Setting> = self.audit_levels().copied().collect();
+        let mut zones: BTreeSet<u32> = settings.iter().filter_map(|setting| setting.scid).collect();
+        for scid in scids {
+            let has_room = zones.len() < MAX_ZONE_LEVELS && settings.len() < MAX_SETTINGS;
+            if has_room || zones.contains(&scid) {
+                zones.insert(scid);
+                settings.retain(|setting| setting.scid != Some(scid));
+                settings.push(Setting {
+                    snid: None,
+                    scid: Some(scid),
+                    level: Level::Activity,
+                });
+            }
+        }
+        settings.sort_by_key(|setting| (setting.snid, setting.scid));
+        Change::AuditLevels(settings)
+    }
+
     pub(super) fn set_audit_level(
         &self,
         node: Option<&str>,

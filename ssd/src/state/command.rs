@@ -26,6 +26,7 @@ use super::nodes::phase;
 use super::quarantine::Quarantine;
 use super::recovery::RecoveryCommand;
 use super::servers::{ServerId, ServersCommand};
+use super::zone_quarantine::ZoneQuarantineCommand;
 use super::{KubernetesRequest, LoginRequest, NodeSecret, PolicyRecord, PoolRequest, SnId, Trial};
 
 /// A request to change the state. The proposing server has already checked what it can check alone.
@@ -271,6 +272,8 @@ pub enum Command {
     Logins(Box<LoginRequest>),
     /// Changes the recovery code, uses it, or completes a restore.
     Recovery(Box<RecoveryCommand>),
+    /// Quarantines or restores zones.
+    ZoneQuarantine(ZoneQuarantineCommand),
 }
 
 /// The result of an accepted command. Receipts store it, so it is part of the store format.
@@ -304,6 +307,11 @@ pub enum Outcome {
         snid: SnId,
         /// The first version of the node map that reflects the quarantine or its end.
         node_map_version: u64,
+    },
+    /// Zones were quarantined or restored.
+    ZoneQuarantineSet {
+        /// The new version of the zones in quarantine.
+        version: u64,
     },
     /// The nodes' phase was set.
     PhaseSet {
@@ -359,7 +367,14 @@ impl Command {
                 ..
             } => format::RECOVERY,
             Self::Network(command) => command.format(),
+            Self::ZoneQuarantine(_)
+            | Self::SetAuditLevel {
+                level: Some(Level::Activity),
+                ..
+            } => format::ZONE_QUARANTINE,
             Self::SetAuditLevel { .. } => format::NETWORK,
+            Self::Administrators(command) if command.has_zones() => format::SCOPES,
+            Self::Logins(request) if request.command.has_zones() => format::SCOPES,
             Self::Administrators(
                 AdministratorsCommand::CreateToken { roles, .. }
                 | AdministratorsCommand::SetRoles { roles, .. },

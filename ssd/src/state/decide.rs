@@ -167,6 +167,7 @@ impl State {
                 Ok((Outcome::Noted, vec![entry, settings]))
             }
             Command::Recovery(command) => Ok((Outcome::Noted, self.decide_recovery(command)?)),
+            Command::ZoneQuarantine(command) => self.decide_zone_quarantine(command),
             Command::Nothing => Ok((Outcome::Noted, Vec::new())),
             Command::Refused { act, why } => {
                 let line = self.journal.next(act, Some(why));

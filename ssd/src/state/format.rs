@@ -46,6 +46,12 @@ pub(crate) const JOURNAL_ARCHIVE: u32 = SAFE_DEFAULTS;
 /// The store format that adds the recovery code, and the record of a restore.
 pub(crate) const RECOVERY: u32 = SAFE_DEFAULTS;
 
+/// The store format that adds the zones in quarantine, and the audit level `activity`.
+pub(crate) const ZONE_QUARANTINE: u32 = SAFE_DEFAULTS;
+
+/// The store format that adds administrators and grants that are limited to zones.
+pub(crate) const SCOPES: u32 = SAFE_DEFAULTS;
+
 /// The newest store format that this release supports.
 pub(crate) const NEWEST: u32 = SAFE_DEFAULTS;
 

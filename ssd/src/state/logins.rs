@@ -50,6 +50,19 @@ impl Login {
         dsi_signin::provider::roles(&self.grants)
     }
 
+    /// The zones in which it has a role; empty: all.
+    fn zones(&self, role: Role) -> Vec<String> {
+        let gives = |grant: &&Grant| {
+            role == Role::Read || grant.roles.iter().any(|name| name == role.name())
+        };
+        let grants = self.grants.iter().filter(gives);
+        if grants.clone().any(|grant| grant.zones.is_empty()) {
+            return Vec::new();
+        }
+        let zones = BTreeSet::from_iter(grants.flat_map(|grant| &grant.zones));
+        zones.into_iter().cloned().collect()
+    }
+
     fn is_of(&self, provider: &str) -> bool {
         provider_of(&self.name) == Some(provider)
     }
@@ -98,6 +111,16 @@ pub(crate) enum LoginCommand {
 }
 
 impl LoginCommand {
+    /// Whether it has a grant that is limited to zones.
+    pub(super) fn has_zones(&self) -> bool {
+        let grants = match self {
+            Self::SetProvider(_, Some(provider)) => &provider.grant,
+            Self::Add(login, _) => &login.grants,
+            Self::SetProvider(_, None) | Self::Revoke(_) => return false,
+        };
+        grants.iter().any(|grant| !grant.zones.is_empty())
+    }
+
     /// The command that makes this change on behalf of the author of `act`, who needs the role `takes`.
     pub(crate) fn by(self, act: Act, takes: Option<Role>) -> Command {
         let command = self;
@@ -172,6 +195,22 @@ impl State {
         } else {
             Ok(())
         }
+    }
+
+    /// The zones to which a role is limited that [`Self::check_role`] has confirmed; empty: all.
+    pub(crate) fn zones_of_role(&self, (name, key): (&str, &str), role: Role) -> Vec<String> {
+        if let Some(login) = self
+            .logins
+            .by_key
+            .get(key)
+            .filter(|login| login.name == name)
+        {
+            return login.zones(role);
+        }
+        let administrator = self.administrators.members().get(name);
+        administrator
+            .map(|found| found.zones.clone())
+            .unwrap_or_default()
     }
 
     pub(super) fn decide_logins(&self, request: &LoginRequest) -> Decided {

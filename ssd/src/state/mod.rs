@@ -34,6 +34,7 @@ mod snids;
 mod tests;
 mod tokens;
 mod touched;
+pub(crate) mod zone_quarantine;
 
 pub use command::Command;
 pub(crate) use command::Outcome;
@@ -71,6 +72,7 @@ use receipts::Receipt;
 use recovery::Recovery;
 use restore::Restore;
 use servers::Servers;
+use zone_quarantine::ZoneQuarantines;
 
 /// The identity of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,6 +120,7 @@ pub struct State {
     logins: logins::Logins,
     recovery: Recovery,
     restore: Option<Restore>,
+    zone_quarantines: ZoneQuarantines,
     touched: touched::Touched,
 }
 
@@ -151,6 +154,7 @@ impl State {
             logins: logins::Logins::default(),
             recovery: Recovery::default(),
             restore: None,
+            zone_quarantines: ZoneQuarantines::default(),
             touched: touched::Touched::default(),
         }
     }
@@ -278,6 +282,8 @@ pub(crate) enum Change {
     Recovery(Recovery),
     /// Replaces the record of the last restore.
     Restore(Restore),
+    /// Replaces the zones in quarantine.
+    ZoneQuarantines(ZoneQuarantines),
 }
 
 impl Change {
@@ -317,6 +323,7 @@ impl Change {
             | Self::Kubernetes(_)
             | Self::Login(..)
             | Self::Restore(_)
+            | Self::ZoneQuarantines(_)
             | Self::Network(_)
             | Self::NodeNetwork { .. } => false,
         }
@@ -382,6 +389,7 @@ impl State {
             Change::Login(key, login) => set(&mut self.logins.by_key, key, login),
             Change::Recovery(recovery) => self.recovery = recovery,
             Change::Restore(restore) => self.restore = Some(restore),
+            Change::ZoneQuarantines(zones) => self.zone_quarantines = zones,
         }
     }
 

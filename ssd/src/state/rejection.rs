@@ -317,6 +317,9 @@ pub enum Rejection {
     /// The audit level cannot be set.
     #[error(transparent)]
     AuditLevel(#[from] LevelRejection),
+    /// Zones cannot be quarantined or restored.
+    #[error(transparent)]
+    ZoneQuarantine(#[from] super::zone_quarantine::ZoneQuarantineRejection),
     /// A node's CAs were signed for zones that the node may no longer host.
     #[error("the zones that the node may host have changed; try again")]
     HostingChanged,

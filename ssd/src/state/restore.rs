@@ -161,7 +161,10 @@ impl State {
         };
         for (name, administrator) in self.administrators.members() {
             let credential = Credential::of_administrator(name, &administrator.key);
-            let roles = dsi_api::roles::named(&administrator.roles);
+            let mut roles = dsi_api::roles::named(&administrator.roles);
+            if !administrator.zones.is_empty() {
+                roles += &format!(" in {}", administrator.zones.join(", "));
+            }
             add(credential, roles.as_bytes(), [ADMINISTRATOR, name, &roles]);
         }
         for (name, provider) in &self.logins.providers {

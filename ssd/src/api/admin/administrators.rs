@@ -36,7 +36,8 @@ impl AdminService {
         let request = request.into_inner();
         let act = act
             .with_argument("name", &request.name)
-            .with_argument("roles", request.roles.join(", "));
+            .with_argument("roles", request.roles.join(", "))
+            .with_argument("zones", request.zones.join(", "));
         let ttl = life_of_token(request.ttl_seconds, MAX_SERVER_TTL)?;
         let name = request.name;
         dsi_pki::check_name(&name).map_err(invalid)?;
@@ -48,6 +49,7 @@ impl AdminService {
         let command = AdministratorsCommand::CreateToken {
             name: name.clone(),
             roles,
+            zones: request.zones,
             hash: Sha256::digest(secret.as_bytes()).into(),
             expires_unix_ms,
             created_by: administrator.clone(),
@@ -73,6 +75,7 @@ impl AdminService {
                 roles: one.roles.iter().map(ToString::to_string).collect(),
                 key: one.key.clone(),
                 since_unix_ms: one.since_unix_ms,
+                zones: one.zones.clone(),
             }
         };
         Ok(Response::new(v1::ListAdministratorsResponse {
@@ -88,8 +91,14 @@ impl AdminService {
         let request = request.into_inner();
         let act = act
             .with_argument("name", &request.name)
-            .with_argument("roles", request.roles.join(", "));
+            .with_argument("roles", request.roles.join(", "))
+            .with_argument("zones", request.zones.join(", "))
+            .with_argument("all_zones", request.all_zones);
         let roles = roles(&request.roles)?;
+        if request.all_zones && !request.zones.is_empty() {
+            return Err(invalid("`zones` and `all_zones` exclude each other"));
+        }
+        let zones = Some(request.zones).filter(|zones| request.all_zones || !zones.is_empty());
         let name = request.name;
         tracing::info!(
             administrator,
@@ -97,9 +106,17 @@ impl AdminService {
             roles = named(&roles),
             "role change requested"
         );
-        let command = AdministratorsCommand::SetRoles { name, roles };
+        let command = AdministratorsCommand::SetRoles {
+            name: name.clone(),
+            roles,
+            zones,
+        };
         self.administer(&act, command).await?;
-        Ok(Response::new(v1::SetRolesResponse {}))
+        let state = self.context.store.state();
+        let changed = state.administrators().members().get(&name);
+        Ok(Response::new(v1::SetRolesResponse {
+            zones: changed.map(|found| found.zones.clone()).unwrap_or_default(),
+        }))
     }
 
     /// Their open streams close without further action here.

@@ -114,6 +114,10 @@ impl AdminService {
         let cluster = accepted.cluster();
         let mut files = NewFiles::from(accepted.into_files());
         files.deltas = deltas;
+        if !force {
+            let kept = self.check_keeps_quarantines(&files.policy).await;
+            kept.map_err(|status| refused("check", status))?;
+        }
         let act = act.with_argument("signers", self.signers_of(&files.policy).await?);
         let mut trial = None;
         if let Some(accepted) = way_back {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dsi_api::v1::{self, AuditEvent};
+use dsp_schema::policy::Scope;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -10,7 +11,8 @@ use tonic::{Request, Response, Status};
 
 use super::progress::ResponseStream;
 use super::service::AdminService;
-use crate::audit::HistoryError;
+use crate::audit::{HistoryError, TooManyReaders};
+use crate::scope::{Limit, Redact as _};
 use crate::store::Store;
 
 /// The number of audit events or journal entries that are queued for a client.
@@ -20,57 +22,89 @@ const READ_AHEAD: usize = 64;
 const JOURNAL_PAGE: usize = 256;
 
 impl AdminService {
-    pub(super) fn handle_tail_audit(
+    pub(super) async fn handle_tail_audit(
         &self,
         request: Request<v1::TailAuditRequest>,
     ) -> Result<Response<ResponseStream<AuditEvent>>, Status> {
+        let limit = Limit::of(&request);
+        let request = request.into_inner();
+        let full = |error: TooManyReaders| Status::resource_exhausted(error.to_string());
+        let Some(limit) = limit else {
+            let events = self.context.audit.subscribe(request).map_err(full)?;
+            return Ok(Response::new(Box::pin(ReceiverStream::new(events).map(Ok))));
+        };
+        // The filters apply to what the administrator sees, or they would reveal the ScIDs that are hidden.
+        let unfiltered = v1::TailAuditRequest {
+            replay: request.replay,
+            ..v1::TailAuditRequest::default()
+        };
+        let shown = move |event: AuditEvent, scope: &Scope| {
+            event.redact(scope).filter(|event| request.wants(event))
+        };
+        let scope = limit.current().await;
+        let is_replayed = |event: &AuditEvent| {
+            (scope.owns(event.sscid) || scope.owns(event.tscid))
+                && shown(event.clone(), &scope).is_some()
+        };
         let events = self
             .context
             .audit
-            .subscribe(request.into_inner())
-            .map_err(|error| Status::resource_exhausted(error.to_string()))?;
-        Ok(Response::new(Box::pin(ReceiverStream::new(events).map(Ok))))
+            .subscribe_replaying(unfiltered, is_replayed);
+        let events = ReceiverStream::new(events.map_err(full)?).then(move |event| {
+            let limit = limit.clone();
+            async move { (limit.scope(event.policy_version).await, event) }
+        });
+        let events = events.filter_map(move |(scope, event)| shown(event, &scope).map(Ok));
+        Ok(Response::new(Box::pin(events)))
     }
 
     pub(super) fn handle_read_audit(
         &self,
         request: Request<v1::ReadAuditRequest>,
     ) -> Result<Response<ResponseStream<AuditEvent>>, Status> {
-        let v1::ReadAuditRequest { id, node_snid } = request.into_inner();
+        let limit = Limit::of(&request);
+        let request = request.into_inner();
         let (events, receiver) = mpsc::channel(READ_AHEAD);
-        let answer =
-            Response::new(Box::pin(ReceiverStream::new(receiver)) as ResponseStream<AuditEvent>);
         let audit = self.context.audit.clone();
-        if !id.is_empty()
-            && let Some(event) = audit.recent(&id)
-        {
-            // Sending cannot fail: the client's queue is new and has room.
-            let _ = events.try_send(Ok(event));
-            return Ok(answer);
-        }
         tokio::task::spawn_blocking(move || {
-            let is_wanted = |event: &AuditEvent| [0, event.node_snid].contains(&node_snid);
-            // Returns whether the client is still connected.
-            let send = |event: AuditEvent| match is_wanted(&event) {
-                true => events.blocking_send(Ok(event)).is_ok(),
-                false => !events.is_closed(),
+            let shown = |event: AuditEvent| {
+                let event = match &limit {
+                    Some(limit) => {
+                        let scope = limit.scope_blocking(event.policy_version);
+                        event.redact(&scope)?
+                    }
+                    None => event,
+                };
+                request.wants(&event).then_some(event)
             };
-            let mut found = false;
-            let read = match id.is_empty() {
-                true => audit.read(send),
-                false => (audit.find(&id)).map(|it| found = it.filter(is_wanted).is_some_and(send)),
+            let status = |error| match error {
+                HistoryError::Busy => Status::resource_exhausted(error.to_string()),
+                HistoryError::File(_) => Status::internal(error.to_string()),
             };
-            let failed = match read {
-                Err(error @ HistoryError::Busy) => Status::resource_exhausted(error.to_string()),
-                Err(error @ HistoryError::File(_)) => Status::internal(error.to_string()),
-                Ok(()) if !id.is_empty() && !found => {
-                    Status::not_found(format!("audit event `{id}` not found on this server"))
-                }
-                Ok(()) => return,
+            let id = &request.id;
+            let last = if id.is_empty() {
+                // Goes on while the client is connected.
+                let read = audit.read(|event| match shown(event) {
+                    Some(event) => events.blocking_send(Ok(event)).is_ok(),
+                    None => !events.is_closed(),
+                });
+                let Err(error) = read else { return };
+                Err(status(error))
+            } else {
+                let found = audit
+                    .recent(id)
+                    .map_or_else(|| audit.find(id), |event| Ok(Some(event)));
+                found.map_err(status).and_then(|found| {
+                    let missing = || {
+                        Status::not_found(format!("audit event `{id}` not found on this server"))
+                    };
+                    found.and_then(shown).ok_or_else(missing)
+                })
             };
-            let _ = events.blocking_send(Err(failed));
+            // A failed send only means that the client has disconnected.
+            let _ = events.blocking_send(last);
         });
-        Ok(answer)
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
     pub(super) fn handle_read_journal(

@@ -1,6 +1,7 @@
 //! The cluster's status, and backups.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use dsi_api::v1;
 use tokio_stream::StreamExt as _;
@@ -13,14 +14,38 @@ use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::history::History;
 use crate::ops::backup;
+use crate::scope::Limit;
 use crate::state::{Command, Pending, SnId, State};
 use crate::store::Extent;
 
 impl AdminService {
     pub(super) async fn handle_get_status(
         &self,
+        limit: Option<Arc<Limit>>,
         request: v1::GetStatusRequest,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
+        let whole = self.status(request).await;
+        let Some(zones) = limit.as_ref().map(|limit| limit.zones.clone()) else {
+            return Ok(Response::new(whole));
+        };
+        Ok(Response::new(v1::GetStatusResponse {
+            cluster_name: whole.cluster_name,
+            cluster_uuid: whole.cluster_uuid,
+            server_version: whole.server_version,
+            policy_version: whole.policy_version,
+            mode: whole.mode,
+            key_epoch: whole.key_epoch,
+            nodes: Limit::filter(limit.clone(), whole.nodes).await,
+            more_nodes: whole.more_nodes,
+            started_unix_ms: whole.started_unix_ms,
+            pending: whole.pending,
+            zone_quarantines: Limit::filter(limit, whole.zone_quarantines).await,
+            limited_to: zones,
+            ..v1::GetStatusResponse::default()
+        }))
+    }
+
+    async fn status(&self, request: v1::GetStatusRequest) -> v1::GetStatusResponse {
         let defaults = Some(self.policy_defaults().await);
         let (nodes, more_nodes) = self.nodes(0, request.node_limit);
         let state = self.context.store.state();
@@ -41,7 +66,9 @@ impl AdminService {
                     .map_or(&BTreeSet::new(), |c| &c.nodes),
             ),
         });
-        Ok(Response::new(v1::GetStatusResponse {
+        v1::GetStatusResponse {
+            zone_quarantines: super::zone_quarantine::describe(&state),
+            limited_to: Vec::new(),
             cluster_name: state.cluster().name.clone(),
             cluster_uuid: state.cluster().uuid.as_bytes().to_vec(),
             server_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -66,7 +93,7 @@ impl AdminService {
                 .copied()
                 .map(u32::from)
                 .collect(),
-        }))
+        }
     }
 
     pub(super) async fn handle_back_up(

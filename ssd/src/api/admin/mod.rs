@@ -20,5 +20,6 @@ mod servers;
 pub mod service;
 mod signers;
 mod tokens;
+mod zone_quarantine;
 
 pub(super) use tokens::life_of_token;

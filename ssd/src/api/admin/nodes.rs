@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZero;
+use std::sync::Arc;
 
 use dsi_api::v1;
 use dsi_engine::Phase;
@@ -14,17 +15,22 @@ use crate::api::authz::AdminAction;
 use crate::api::status::unexpected;
 use crate::context::Context;
 use crate::controllers::network::store_link_local;
+use crate::scope::Limit;
 use crate::state::{Command, Outcome, SnId, format};
 
 impl AdminService {
-    pub(super) fn handle_list_nodes(
+    pub(super) async fn handle_list_nodes(
         &self,
+        limit: Option<Arc<Limit>>,
         request: v1::ListNodesRequest,
     ) -> Result<Response<v1::ListNodesResponse>, Status> {
         let (nodes, more) = self.nodes(request.after, request.limit);
+        let is_limited = limit.is_some();
+        let nodes = Limit::filter(limit, nodes).await;
         let state = self.context.store.state();
         let newcomers = state
             .newcomers()
+            .filter(|_| !is_limited)
             .map(|(name, token, newcomer)| v1::Newcomer {
                 name: name.to_owned(),
                 snid: token.snid,

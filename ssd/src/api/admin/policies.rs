@@ -1,11 +1,14 @@
 //! Reads stored policies and their history, and sets the retention of that history.
 
+use std::sync::Arc;
+
 use dsi_api::v1;
 use tonic::{Request, Response, Status};
 
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::clock::Clock;
+use crate::scope::Limit;
 use crate::state::{Command, Pending, PolicyRecord, Standing, State};
 
 impl AdminService {
@@ -13,7 +16,7 @@ impl AdminService {
         &self,
         request: Request<v1::GetPolicyRequest>,
     ) -> Result<Response<v1::GetPolicyResponse>, Status> {
-        let wanted = request.into_inner().version;
+        let wanted = request.get_ref().version;
         let info = {
             let state = self.context.store.state();
             let version = if wanted == 0 {
@@ -30,6 +33,19 @@ impl AdminService {
                 "policy version {version} not found; see `dsictl policy history`"
             )),
         })?;
+        if let Some(limit) = Limit::of(&request) {
+            let view = limit.with_policy(info.version, |policy, scope| {
+                serde_json::to_vec(&policy.view(&scope))
+            });
+            let view = view.await.and_then(Result::ok);
+            return Ok(Response::new(v1::GetPolicyResponse {
+                view: view.ok_or_else(|| {
+                    Status::data_loss(format!("policy {} cannot be read", info.version))
+                })?,
+                info: Limit::filter(Some(limit), vec![info]).await.pop(),
+                ..v1::GetPolicyResponse::default()
+            }));
+        }
         let files = self
             .context
             .store
@@ -49,13 +65,24 @@ impl AdminService {
             info: Some(info),
             policy: Some(policy),
             takes_deltas: true,
+            view: Vec::new(),
         }))
     }
 
-    pub(super) fn handle_list_policies(
+    pub(super) async fn handle_list_policies(
+        &self,
+        limit: Option<Arc<Limit>>,
+        request: v1::ListPoliciesRequest,
+    ) -> Result<Response<v1::ListPoliciesResponse>, Status> {
+        let mut response = self.policies(request);
+        response.policies = Limit::filter(limit, response.policies).await;
+        Ok(Response::new(response))
+    }
+
+    fn policies(
         &self,
         v1::ListPoliciesRequest { before, limit }: v1::ListPoliciesRequest,
-    ) -> Result<Response<v1::ListPoliciesResponse>, Status> {
+    ) -> v1::ListPoliciesResponse {
         let state = self.context.store.state();
         let newest = before.checked_sub(1).unwrap_or(u64::MAX);
         let mut records = state.policies().range(..=newest).rev();
@@ -65,11 +92,11 @@ impl AdminService {
             limit as usize
         });
         let policies = page.map(|(_, record)| info_of(&state, &self.context.clock, record));
-        Ok(Response::new(v1::ListPoliciesResponse {
+        v1::ListPoliciesResponse {
             policies: policies.collect(),
             keep: state.retention().unwrap_or(0),
             more: records.next().is_some(),
-        }))
+        }
     }
 
     pub(super) async fn handle_set_retention(

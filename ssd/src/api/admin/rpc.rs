@@ -6,6 +6,7 @@ use tonic::{Request, Response, Status};
 
 use super::progress::ResponseStream;
 use super::service::AdminService;
+use crate::scope::Limit;
 
 #[tonic::async_trait]
 impl Admin for AdminService {
@@ -16,6 +17,8 @@ impl Admin for AdminService {
     type ChangeSignersStream = ResponseStream<v1::ChangeSignersProgress>;
     type RemoveNodeStream = ResponseStream<v1::RemoveNodeProgress>;
     type SetQuarantineStream = ResponseStream<v1::SetQuarantineProgress>;
+    type QuarantineZonesStream = ResponseStream<v1::ZoneQuarantineProgress>;
+    type RestoreZonesStream = ResponseStream<v1::ZoneQuarantineProgress>;
     type TailAuditStream = ResponseStream<AuditEvent>;
     type ReadAuditStream = ResponseStream<AuditEvent>;
     type BackUpStream = ResponseStream<v1::BackUpPart>;
@@ -28,7 +31,8 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
-        self.handle_get_status(request.into_inner()).await
+        self.handle_get_status(Limit::of(&request), request.into_inner())
+            .await
     }
 
     async fn apply_policy(
@@ -56,7 +60,8 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::ListPoliciesRequest>,
     ) -> Result<Response<v1::ListPoliciesResponse>, Status> {
-        self.handle_list_policies(request.into_inner())
+        self.handle_list_policies(Limit::of(&request), request.into_inner())
+            .await
     }
 
     async fn set_retention(
@@ -161,7 +166,8 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::ListNodesRequest>,
     ) -> Result<Response<v1::ListNodesResponse>, Status> {
-        self.handle_list_nodes(request.into_inner())
+        self.handle_list_nodes(Limit::of(&request), request.into_inner())
+            .await
     }
 
     async fn approve_node(
@@ -190,6 +196,20 @@ impl Admin for AdminService {
         request: Request<v1::SetQuarantineRequest>,
     ) -> Result<Response<Self::SetQuarantineStream>, Status> {
         self.handle_set_quarantine(request).await
+    }
+
+    async fn quarantine_zones(
+        &self,
+        request: Request<v1::ZoneQuarantineRequest>,
+    ) -> Result<Response<Self::QuarantineZonesStream>, Status> {
+        self.handle_quarantine_zones(request).await
+    }
+
+    async fn restore_zones(
+        &self,
+        request: Request<v1::ZoneQuarantineRequest>,
+    ) -> Result<Response<Self::RestoreZonesStream>, Status> {
+        self.handle_restore_zones(request).await
     }
 
     async fn set_phase(
@@ -224,7 +244,7 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::TailAuditRequest>,
     ) -> Result<Response<Self::TailAuditStream>, Status> {
-        self.handle_tail_audit(request)
+        self.handle_tail_audit(request).await
     }
 
     async fn read_audit(

@@ -16,6 +16,7 @@ use super::authz::AdminAction;
 use super::status::status_of_rejection;
 use crate::context::Context;
 use crate::distribution::inspection::InspectError;
+use crate::scope::Limit;
 use crate::state::{Rejection, SnId};
 
 /// How long a node may take to answer an inspection request.
@@ -110,6 +111,7 @@ impl Inspection for InspectionService {
         };
         let body = request::Body::Processes(true);
         let processes = self.list(&request.get_ref().node, body, entries).await?;
+        let processes = Limit::filter(Limit::of(&request), processes).await;
         Ok(Response::new(v1::ProcessList { processes }))
     }
 
@@ -123,6 +125,7 @@ impl Inspection for InspectionService {
         };
         let body = request::Body::Sockets(true);
         let sockets = self.list(&request.get_ref().node, body, entries).await?;
+        let sockets = Limit::filter(Limit::of(&request), sockets).await;
         Ok(Response::new(v1::SocketList { sockets }))
     }
 

@@ -248,6 +248,7 @@ pub fn put(transaction: &WriteTransaction, change: &Change) -> Result<(), redb::
         Change::Kubernetes(value) => row("settings", &"kubernetes", value.as_ref().map(json))?,
         Change::Recovery(recovery) => row("settings", &"recovery", Some(json(recovery)))?,
         Change::Restore(restore) => row("settings", &"restore", Some(json(restore)))?,
+        Change::ZoneQuarantines(zones) => row("settings", &"zone-quarantines", Some(json(zones)))?,
         Change::Provider(name, provider) => row("provider", name, provider.as_ref().map(json))?,
         Change::Login(key, login) => row("login", key, login.as_ref().map(json))?,
         Change::Identity(record) => identities::put(transaction, record)?,
@@ -277,6 +278,9 @@ fn row(key: &str, bytes: &[u8]) -> Result<Option<Change>, Damage> {
         Some(("settings", "kubernetes")) => Change::Kubernetes(value(key, bytes)?),
         Some(("settings", "recovery")) => Change::Recovery(record("meta", key, bytes)?),
         Some(("settings", "restore")) => Change::Restore(record("meta", key, bytes)?),
+        Some(("settings", "zone-quarantines")) => {
+            Change::ZoneQuarantines(record("meta", key, bytes)?)
+        }
         Some(("provider", name)) => Change::Provider(name.into(), value(key, bytes)?),
         Some(("login", hash)) => Change::Login(hash.into(), value(key, bytes)?),
         _ => return Ok(None),
