@@ -215,6 +215,9 @@ pub struct StoredPeers {
     /// The addresses and networks of quarantined and removed nodes.
     #[prost(string, repeated, tag = "8")]
     pub blocked: Vec<String>,
+    /// The zones in quarantine.
+    #[prost(message, optional, tag = "9")]
+    pub quarantine: Option<v1::QuarantinedZones>,
 }
 
 impl StoredPeers {
@@ -242,6 +245,7 @@ impl StoredPeers {
         self.map = Some(map);
         (self.tag, self.on_demand) = (update.tag, update.on_demand);
         self.blocked = update.blocked;
+        self.quarantine = update.quarantine;
         Ok(())
     }
 
@@ -315,6 +319,7 @@ impl StoredPeers {
         let mut map = NodeMap::read_into(map, own, owners)?;
         map.on_demand = self.on_demand;
         map.read_blocked(&self.blocked);
+        map.quarantine = self.quarantine.clone().unwrap_or_default();
         Ok(Some(Peers {
             map,
             keys: self.keys.iter().map(Keys::read).collect::<Result<_, _>>()?,

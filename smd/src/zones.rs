@@ -1,4 +1,5 @@
 //! Puts processes and containers into their zones, and reports those that are outside them.
 
 pub(crate) mod containers;
+pub(crate) mod quarantine;
 pub mod scan;

@@ -33,6 +33,7 @@ use crate::runtime::time::{Clock, MonotonicClock, Now, Timing};
 use crate::store::at_risk::AtRisk;
 use crate::store::directory::Directory;
 use crate::zone_identity::{Dependencies, Workload};
+use crate::zones::quarantine::Quarantine;
 use crate::zones::scan::Scanner;
 
 /// Why a manager could not start.
@@ -162,6 +163,13 @@ impl Manager {
         let renewing = Service::announce("authentication", &driver.metrics)
             .keep(move || renewal.clone().keep());
         let _levels = driver.start_audit_levels();
+        let quarantine = Quarantine {
+            snid: self.identity.node.snid,
+            access: self.access,
+            link: driver.links.link("quarantine"),
+        };
+        let _quarantine =
+            Service::announce("quarantine", &driver.metrics).keep(move || quarantine.clone().run());
         let _boot = driver.start_boot_follower();
         let _perimeter = driver.start_perimeter();
         let _mesh = driver.start_mesh(self.config.subscribe());

@@ -55,6 +55,8 @@ pub trait Kernel: Send {
     ) -> Result<(), NetlinkError>;
     /// Replaces the addresses and networks of quarantined and removed nodes.
     fn set_blocked(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError>;
+    /// Replaces the zones in quarantine, each with a node or with 0 for all nodes.
+    fn set_quarantine(&mut self, zones: &[(u32, u32)]) -> Result<(), NetlinkError>;
     /// Sets the option number of labels, and whether only verified nodes get labels while no policy is enforced.
     fn set_transport(&mut self, label_option: u8, probing: bool) -> Result<(), NetlinkError>;
     /// Sets whether the module holds packets to a node without a key, and requests that key.
@@ -213,6 +215,10 @@ impl Kernel for Netlink {
 
     fn set_blocked(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
         self.blocked_set(networks)
+    }
+
+    fn set_quarantine(&mut self, zones: &[(u32, u32)]) -> Result<(), NetlinkError> {
+        self.quarantine_set(zones)
     }
 
     fn set_transport(&mut self, label_option: u8, probing: bool) -> Result<(), NetlinkError> {

@@ -44,6 +44,8 @@ pub(super) struct LoadedMap {
     takes_link_local: bool,
     /// The blocked addresses and networks that the module has; `None` if they are unknown.
     blocked: Option<Vec<IpNet>>,
+    /// The zones in quarantine that the module has; `None` if they are unknown.
+    quarantined: Option<Vec<(u32, u32)>>,
     transport: Option<(u8, bool)>,
     /// Whether the module requests keys on demand.
     fetching: Option<bool>,
@@ -94,6 +96,16 @@ impl LoadedMap {
             };
         }
         let mut problems: Vec<_> = wanted.map.skipped.iter().map(ToString::to_string).collect();
+        // Without the quarantine, the map must not count as loaded. A node may have been removed, so it is loaded anyway.
+        let quarantine_refused = match self.set_quarantine(kernel, &wanted.map)? {
+            // The module of release 1.1.0 lacks the command, which the servers know.
+            Some(error) if error.errno() == Some(Errno::OPNOTSUPP.raw_os_error()) => {
+                let text = "the kernel module is too old to quarantine zones; upgrade dsm.ko";
+                problems.extend(wanted.map.quarantine.pairs.first().map(|_| text.to_owned()));
+                None
+            }
+            refused => refused,
+        };
         problems.extend(self.set_transport(kernel, &wanted.map)?);
         // Key fetching must be on whenever the module has a node without a key.
         if wanted.map.on_demand {
@@ -124,7 +136,7 @@ impl LoadedMap {
             self.problems = problems;
         }
         self.last = Some((status.instance, wanted.clone()));
-        phase_refused.map_or(Ok(()), Err)
+        phase_refused.or(quarantine_refused).map_or(Ok(()), Err)
     }
 
     /// The error text for the node map entries that the last load left out; empty if there are none.
@@ -140,6 +152,21 @@ impl LoadedMap {
     /// manager has none.
     pub(crate) fn forgotten_contacts(&self) -> Vec<u32> {
         self.forgotten.iter().copied().collect()
+    }
+
+    /// Loads the zones in quarantine. Returns the module's refusal.
+    fn set_quarantine(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        map: &NodeMap,
+    ) -> Result<Option<NetlinkError>, NetlinkError> {
+        let wanted = map.quarantined();
+        if self.quarantined.as_ref() == Some(&wanted) {
+            return Ok(None);
+        }
+        let refused = refusal(kernel.set_quarantine(&wanted))?;
+        self.quarantined = refused.is_none().then_some(wanted);
+        Ok(refused)
     }
 
     /// Loads the addresses of quarantined and removed nodes. Returns why some of them are not blocked.

@@ -14,10 +14,14 @@ use crate::store::pending::StateFile;
 /// A large or quickly changing node map is written to disk at most this often, unless a node leaves it or its [`essentials`] change.
 const STORE_DELAY: Duration = Duration::from_secs(5);
 
-/// The node's phase and the key epochs, which a restart of the manager must never revert.
-fn essentials(peers: &Peers) -> (Phase, Vec<(u32, bool)>) {
+/// The node's phase, the zones in quarantine and the key epochs, which a restart of the manager must never revert.
+fn essentials(peers: &Peers) -> (Phase, u64, Vec<(u32, bool)>) {
     let epochs = peers.keys.iter().map(|keys| (keys.epoch, keys.active));
-    (peers.map.phase, epochs.collect())
+    (
+        peers.map.phase,
+        peers.map.quarantine.version,
+        epochs.collect(),
+    )
 }
 
 impl Machine {

@@ -39,6 +39,7 @@ impl Machine {
                     .map_or(0, |pending| pending.way_back.version()),
                 signers_version: self.signers.version(),
                 takes_deltas: true,
+                boot_id: self.boot.clone(),
                 // The driver fills in the next three before it sends the Hello.
                 prepares_tunnel: false,
                 has_relay: false,

@@ -75,6 +75,7 @@ impl Editor {
             return false;
         };
         edit.read_blocked(&update.blocked);
+        edit.quarantine = update.quarantine.clone().unwrap_or_default();
         if !edit.skipped.is_empty() {
             return false;
         }
@@ -119,6 +120,7 @@ impl Editor {
         self.stored.tag.clone_from(&update.tag);
         self.stored.on_demand = update.on_demand;
         self.stored.blocked.clone_from(&update.blocked);
+        self.stored.quarantine.clone_from(&update.quarantine);
     }
 }
 

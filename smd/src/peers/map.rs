@@ -29,6 +29,8 @@ pub struct NodeMap {
     pub unlisted: BTreeMap<u32, Vec<IpAddr>>,
     /// The addresses and networks of quarantined and removed nodes.
     pub blocked: Vec<IpNet>,
+    /// The zones in quarantine.
+    pub quarantine: v1::QuarantinedZones,
     /// The tunnel ends of the nodes that have one.
     pub tunnels: BTreeMap<u32, v1::Tunnel>,
     /// The cluster's network settings; none until the servers have stored them.
@@ -87,6 +89,7 @@ impl NodeMap {
             networks: BTreeMap::new(),
             unlisted: BTreeMap::new(),
             blocked: Vec::new(),
+            quarantine: v1::QuarantinedZones::default(),
             tunnels: BTreeMap::new(),
             network: map.network,
             skipped: Vec::new(),
@@ -163,6 +166,7 @@ impl NodeMap {
         (self.version, self.phase, self.network) = (edit.version, edit.phase, edit.network);
         (self.on_demand, self.revision) = (edit.on_demand, edit.revision);
         self.blocked.clone_from(&edit.blocked);
+        self.quarantine.clone_from(&edit.quarantine);
         self.changed.clone_from(&edit.changed);
     }
 
@@ -174,6 +178,12 @@ impl NodeMap {
                 Err(_) => self.skipped.push(PeersError::Address(excerpt(text))),
             }
         }
+    }
+
+    /// Each zone in quarantine with a node, or with 0 for all nodes.
+    pub(crate) fn quarantined(&self) -> Vec<(u32, u32)> {
+        let (pairs, _) = self.quarantine.pairs.as_chunks();
+        pairs.iter().map(|&[scid, snid]| (scid, snid)).collect()
     }
 
     /// A node's addresses and routed networks.

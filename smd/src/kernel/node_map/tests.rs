@@ -99,6 +99,10 @@ impl Kernel for Module {
         unreachable!()
     }
 
+    fn set_quarantine(&mut self, _: &[(u32, u32)]) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
     fn set_blocked(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
         if self.lacks_blocking {
             refused(95)

@@ -32,6 +32,7 @@ fn level(number: i32) -> Level {
         AuditLevel::Denied => Level::Denied,
         AuditLevel::Flows | AuditLevel::Unspecified => Level::Flows,
         AuditLevel::Connections => Level::Connections,
+        AuditLevel::Activity => Level::Activity,
     }
 }
 

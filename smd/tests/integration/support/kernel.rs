@@ -460,6 +460,10 @@ impl Kernel for Handle {
         Ok(())
     }
 
+    fn set_quarantine(&mut self, _: &[(u32, u32)]) -> Result<(), NetlinkError> {
+        Ok(())
+    }
+
     fn set_blocked(&mut self, _: &[IpNet]) -> Result<(), NetlinkError> {
         Ok(())
     }
