@@ -34,12 +34,14 @@ use crate::{
         provider::{self, ProviderCommand},
         ps::{self, Ps},
         recovery::{self, RecoveryCommand},
+        report::{self, ReportArguments},
         run::{self, Run},
         server::{self, ServerCommand},
         signer::{self, SignerCommand},
         sockets::{self, Sockets},
         status::{self, Status},
         ui::{self, Ui},
+        zone::{self, ZoneCommand},
     },
     exit::Exit,
     failure::Failure,
@@ -57,7 +59,7 @@ Exit codes:
   5  permission denied
   6  the policy, quarantine or removal is stored, but not in force everywhere
   7  the policy or recovery code needs more signatures, and was only written to a file
-`policy can`, `policy test` and `policy diff` answer with exit code 0 or 1. Code 1 means that the access is denied, an expectation is not met, or a decision differs. Codes of 2 and above mean that there is no answer.
+`policy can`, `reach`, `test` and `diff` answer with exit code 0 or 1. Code 1 means that the access is denied, there is no chain, an expectation is not met, or a decision differs. Codes of 2 and above mean that there is no answer.
 `dsictl run` exits with its command's code, with 126 if the command cannot be executed, or with 127 if it is not found.
 
 Examples:
@@ -103,6 +105,9 @@ pub enum Command {
     /// Enrol, list, quarantine and remove nodes, and edit their addresses
     #[command(subcommand)]
     Node(NodeCommand),
+    /// Quarantine and restore zones
+    #[command(subcommand)]
+    Zone(ZoneCommand),
     /// Manage pools, whose machines join and leave by themselves
     #[command(subcommand)]
     Pool(PoolCommand),
@@ -225,6 +230,14 @@ pub enum Command {
         after_help = "Examples:\n  dsictl capture --zone web --node munster colby --duration 5m --reason 'ticket 4711' -o web.pcapng\n  dsictl capture --zone db --node colby --reason 'slow queries' -o - | wireshark -k -i -"
     )]
     Capture(Capture),
+    /// Write the evidence for an audit as one HTML file, and as JSON
+    ///
+    /// It has the map of zones, each rule with its last use, the reach between operators, who signed each policy, and
+    /// what each node enforced when.
+    #[command(
+        after_help = "Examples:\n  dsictl report --since 90d\n  dsictl report --since 2027-01-01T00:00:00Z --out q1.html"
+    )]
+    Report(ReportArguments),
     /// Serve a read-only web page with a map of zones and flows, and lists of nodes, alarms and policies
     ///
     /// The page is served on 127.0.0.1 only, until you press Ctrl-C. The printed URL contains a token that works once, in
@@ -258,6 +271,8 @@ impl Cli {
             Command::Recovery(command) => return recovery::run(command, profile, output),
             Command::Cluster(command) => cluster::run(command, profile, output)?,
             Command::Node(command) => node::run(command, profile, output)?,
+            Command::Zone(command) => zone::run(command, profile, output)?,
+            Command::Report(arguments) => report::run(&arguments, profile, output)?,
             Command::Net(command) => net::run(command, profile, output)?,
             Command::Server(command) => server::run(command, profile, output)?,
             Command::Boot(command) => boot::run(command, profile, output)?,

@@ -475,6 +475,15 @@ pub enum Failure {
     /// Some nodes have not confirmed the new phase.
     #[error("not yet in phase {phase}: {}", .nodes.join(", "))]
     NotInPhaseYet { phase: String, nodes: Vec<String> },
+    /// The command needs the whole policy.
+    #[error("this needs the whole policy, but you are limited to some zones")]
+    Limited,
+    /// A server of release 1.1.0 would ignore a limit, and grant all zones.
+    #[error("the servers are too old to limit administrators to zones; upgrade them to 2.0.0")]
+    OldServers,
+    /// A change of the zones in quarantine has not taken effect on these nodes.
+    #[error("the change is stored, but not in force on {}", .nodes.join(", "))]
+    QuarantineNotInForce { nodes: Vec<String> },
     /// Nodes have not confirmed a change of addresses or network settings.
     #[error("the change is stored, but not yet applied on {}", .nodes.join(", "))]
     NotAppliedYet { nodes: Vec<String> },

@@ -37,7 +37,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const SUSPICION: Duration = Duration::from_millis(500);
 
 /// The methods whose response is a stream. Any other response counts as lost unless all of it arrives.
-const STREAMS: [&str; 16] = [
+const STREAMS: [&str; 18] = [
     "ApplyPolicy",
     "BackUp",
     "Capture",
@@ -46,9 +46,11 @@ const STREAMS: [&str; 16] = [
     "ChangeSigners",
     "CheckPaths",
     "FollowFlows",
+    "QuarantineZones",
     "ReadAudit",
     "ReadJournal",
     "RemoveNode",
+    "RestoreZones",
     "RotateKeys",
     "SetPhase",
     "SetQuarantine",

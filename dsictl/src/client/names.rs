@@ -116,6 +116,9 @@ impl NameCache {
             .get_policy(v1::GetPolicyRequest { version })
             .await;
         let bundle = match answer {
+            Ok(answer) if !answer.get_ref().view.is_empty() => {
+                return Ok(super::policies::view(answer.get_ref())?.names);
+            }
             Ok(answer) => answer.into_inner().policy,
             Err(status) if matches!(status.code(), Code::NotFound | Code::DataLoss) => None,
             // Without names, callers would take every zone for one that the policy does not declare.

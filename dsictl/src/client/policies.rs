@@ -9,6 +9,7 @@ use dsi_bundle::{
     policy::{self, PolicyError, VerifiedPolicy},
     signers::Signers,
 };
+use dsp_schema::policy::View;
 use uuid::Uuid;
 
 use super::session::{Client, Session};
@@ -62,6 +63,9 @@ async fn fetch_as(
         .await
         .map_err(Failure::server("fetching the policy"))?
         .into_inner();
+    if !answer.view.is_empty() {
+        return Err(Failure::Limited);
+    }
     let (Some(info), Some(bundle)) = (answer.info, answer.policy) else {
         return Err(Failure::Protocol {
             detail: "no policy was returned".to_owned(),
@@ -84,6 +88,37 @@ async fn fetch_as(
         });
     }
     Ok((info, policy))
+}
+
+/// What a limited administrator may see of a policy. It has no signature to verify.
+pub fn view(answer: &v1::GetPolicyResponse) -> Result<View, Failure> {
+    serde_json::from_slice(&answer.view).map_err(|error| Failure::Protocol {
+        detail: format!("the policy's view is malformed: {error}"),
+    })
+}
+
+/// Fetches what a limited administrator may see of a policy; of the newest one for version 0.
+pub async fn fetch_view(
+    client: &mut Client,
+    version: u64,
+) -> Result<(v1::PolicyInfo, View), Failure> {
+    let answer = client.get_policy(v1::GetPolicyRequest { version }).await;
+    let answer = answer
+        .map_err(Failure::server("fetching the policy"))?
+        .into_inner();
+    let view = view(&answer)?;
+    Ok((answer.info.unwrap_or_default(), view))
+}
+
+/// Refuses servers that would ignore a limit to zones.
+pub async fn require_limits(client: &mut Client) -> Result<(), Failure> {
+    let status = client
+        .get_status(v1::GetStatusRequest { node_limit: 1 })
+        .await;
+    let status = status
+        .map_err(Failure::server("fetching the status"))?
+        .into_inner();
+    status.defaults.map(drop).ok_or(Failure::OldServers)
 }
 
 /// Fetches the active policy, if there is one.

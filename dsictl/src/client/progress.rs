@@ -44,7 +44,8 @@ progress!(
     RemoveNodeProgress.done,
     RotateKeysProgress.finished,
     SetPhaseProgress.finished,
-    SetQuarantineProgress.finished
+    SetQuarantineProgress.finished,
+    ZoneQuarantineProgress.finished
 );
 
 /// A change that the servers have stored.

@@ -23,10 +23,13 @@ use serde::Serialize;
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
+use super::shared::inspection::{roles_text, select_zones};
 use super::shared::join_token::{IssuedToken, Joiner, hand_over, ttl_seconds};
 use crate::{
     client::{
         management,
+        names::NameCache,
+        policies::require_limits,
         session::{self, Session},
     },
     failure::Failure,
@@ -43,7 +46,7 @@ pub enum AdminCommand {
     /// The new administrator passes the token to `admin join` on their own machine. Their key is generated there and
     /// never leaves it.
     #[command(
-        after_help = "Examples:\n  dsictl admin add bert --role operate --out bert.token\n  dsictl admin add carl --role policy,security-officer > carl.token"
+        after_help = "Examples:\n  dsictl admin add bert --role operate --out bert.token\n  dsictl admin add carl --role policy,security-officer > carl.token\n  dsictl admin add dora --role read --zones shop > dora.token"
     )]
     Add(AdminAdd),
     /// Become an administrator with a token from `admin add`; creates a key and a profile
@@ -83,6 +86,9 @@ pub struct AdminAdd {
         value_delimiter = ','
     )]
     pub roles: Vec<Role>,
+    /// Limit them to these zones, groups, accounts or includes of the policy. Only with the roles read and operate
+    #[arg(long, value_name = "ZONE,…", value_delimiter = ',')]
+    pub zones: Vec<String>,
     /// Lifetime of the token, such as 10m or 2h; at most one day. Default: one hour
     #[arg(long, value_parser = humantime::parse_duration)]
     pub ttl: Option<Duration>,
@@ -112,6 +118,12 @@ pub struct AdminSet {
         value_delimiter = ','
     )]
     pub roles: Vec<Role>,
+    /// Limit them to these zones, groups, accounts or includes. Default: keep their limit
+    #[arg(long, value_name = "ZONE,…", value_delimiter = ',')]
+    pub zones: Vec<String>,
+    /// Remove their limit to zones
+    #[arg(long, conflicts_with = "zones")]
+    pub all_zones: bool,
 }
 
 /// `dsictl admin remove`
@@ -139,14 +151,30 @@ fn names(roles: &[Role]) -> Vec<String> {
     roles.iter().map(ToString::to_string).collect()
 }
 
+/// Checks that the servers know limits, and that the active policy declares each of these names.
+fn check_zones(session: &Session, zones: &[String]) -> Result<(), Failure> {
+    if zones.is_empty() {
+        return Ok(());
+    }
+    let names = session.with_leader(async |mut client| {
+        require_limits(&mut client).await?;
+        NameCache::fetch(client).await?.newest_policy().await
+    })?;
+    zones
+        .iter()
+        .try_for_each(|zone| select_zones("--zones", &names, zone).map(drop))
+}
+
 /// `dsictl admin add`
 fn add(arguments: &AdminAdd, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
+    check_zones(&session, &arguments.zones)?;
     let name = &arguments.name;
     let request = v1::CreateAdministratorTokenRequest {
         name: name.clone(),
         roles: names(&arguments.roles),
         ttl_seconds: ttl_seconds(arguments.ttl),
+        zones: arguments.zones.clone(),
     };
     let answer = session.call("creating the token", async |mut client| {
         client.create_administrator_token(request).await
@@ -289,6 +317,9 @@ struct Administrators {
 struct Administrator {
     name: String,
     roles: Vec<String>,
+    /// The zones that the administrator is limited to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    zones: Vec<String>,
     /// When the administrator was added, in RFC 3339.
     since: String,
     /// SHA-256 of the administrator's public key.
@@ -300,7 +331,7 @@ impl Report for Administrators {
         let rows = self.administrators.iter().map(|one| {
             vec![
                 one.name.clone(),
-                one.roles.join(", "),
+                roles_text(&one.roles, &one.zones),
                 one.since.clone(),
                 one.key.clone(),
             ]
@@ -321,6 +352,7 @@ fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
     let administrators = answer.administrators.into_iter().map(|one| Administrator {
         name: one.name,
         roles: one.roles,
+        zones: one.zones,
         since: moment_ms(one.since_unix_ms),
         key: one.key,
     });
@@ -334,6 +366,9 @@ struct Changed {
     name: String,
     /// The administrator's roles; empty if the administrator was removed.
     roles: Vec<String>,
+    /// The zones that the administrator is limited to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    zones: Vec<String>,
 }
 
 impl Report for Changed {
@@ -344,7 +379,7 @@ impl Report for Changed {
                 "{}: removed from the cluster's administrators",
                 self.name
             ),
-            roles => writeln!(out, "{}: {}", self.name, roles.join(", ")),
+            roles => writeln!(out, "{}: {}", self.name, roles_text(roles, &self.zones)),
         }
     }
 }
@@ -355,11 +390,19 @@ fn set(arguments: &AdminSet, profile: &Path, output: &Output) -> Result<(), Fail
     let request = v1::SetRolesRequest {
         name: name.clone(),
         roles: roles.clone(),
+        zones: arguments.zones.clone(),
+        all_zones: arguments.all_zones,
     };
-    Session::open(profile)?.call("changing the roles", async |mut client| {
+    let session = Session::open(profile)?;
+    check_zones(&session, &arguments.zones)?;
+    let answer = session.call("changing the roles", async |mut client| {
         client.set_roles(request).await
     })?;
-    output.report(&Changed { name, roles })
+    output.report(&Changed {
+        name,
+        roles,
+        zones: answer.zones,
+    })
 }
 
 /// `dsictl admin remove`
@@ -372,6 +415,7 @@ fn remove(arguments: &AdminRemove, profile: &Path, output: &Output) -> Result<()
     output.report(&Changed {
         name,
         roles: Vec::new(),
+        zones: Vec::new(),
     })?;
     output.note(
         "removing an administrator does not revoke their signing key; if they are also a policy signer, run `dsictl \

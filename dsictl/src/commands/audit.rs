@@ -2,6 +2,7 @@
 //! `dsictl audit`: follows the denials of all nodes, with the names that the policy gives.
 
 mod level;
+mod list;
 
 use std::{
     io::{self, Write},
@@ -11,12 +12,14 @@ use std::{
 use clap::{Args, Subcommand};
 use dsi_advisor::{event::denial::Denial, text::endpoint, time::moment_ns};
 use dsi_api::v1;
-use dsi_engine::ScId;
 use dsi_engine::text::escape_unprintable;
+use dsi_engine::{Reason, ScId};
+use dsp_schema::Zones;
 use serde::Serialize;
 
 use crate::{
     client::{names::NameCache, session::Session},
+    commands::shared::inspection::select_zones,
     failure::Failure,
     output::{Output, Report},
 };
@@ -29,7 +32,15 @@ pub enum AuditCommand {
         after_help = "Examples:\n  dsictl audit tail\n  dsictl audit tail --replay 20 --node munster\n  dsictl audit tail --replay 100 --count 100 --json"
     )]
     Tail(AuditTail),
-    /// Show or set how much the nodes record about flows
+    /// List the stored events, oldest first, and exit
+    ///
+    /// Besides denials, these are the programs and the changed files of zones that have the audit level `activity`.
+    #[command(
+        visible_alias = "list",
+        after_help = "Examples:\n  dsictl audit ls --zone shop --since 2h\n  dsictl audit ls --class file,transition --node munster\n  dsictl --json audit ls --zone customers/2001 | jq -r .path"
+    )]
+    Ls(list::AuditLs),
+    /// Show or set how much the nodes record about flows and zones
     ///
     /// A zone's level overrides a level for all zones, and a node's setting overrides the same setting for all nodes. If
     /// both ends of a flow have their own level, the higher one applies. A change returns once the connected nodes have
@@ -55,6 +66,9 @@ pub struct AuditTail {
     /// Only events with this ScID as source or target
     #[arg(long, value_name = "N")]
     pub scid: Option<u32>,
+    /// Only events with one of these zones, groups or accounts as source or target
+    #[arg(long, value_name = "ZONE", value_delimiter = ',')]
+    pub zone: Vec<String>,
     /// Exit after this many events
     #[arg(long, value_name = "N")]
     pub count: Option<u64>,
@@ -64,6 +78,7 @@ pub struct AuditTail {
 pub fn run(command: AuditCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
     match command {
         AuditCommand::Level(arguments) => level::run(&arguments, profile, output),
+        AuditCommand::Ls(arguments) => list::run(&arguments, profile, output),
         AuditCommand::Tail(arguments) => tail(&arguments, profile, output),
     }
 }
@@ -114,6 +129,8 @@ impl Report for Event {
         let it = &self.refusal;
         let verdict = if it.reason == dsi_api::audit::UNCONFINED {
             "UNCONFINED"
+        } else if it.reason == dsi_api::audit::ACTIVITY {
+            "recorded"
         } else if it.enforced {
             "DENIED"
         } else {
@@ -174,21 +191,16 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
     let session = Session::open(profile)?;
     session.with_leader(async |mut client| {
         let mut naming = NameCache::for_history(&session, client.clone()).await?;
-        let node_snid = match &arguments.node {
-            Some(name) => naming
-                .node_number(name)
-                .ok_or_else(|| Failure::UnknownNode { name: name.clone() })?,
-            None => 0,
-        };
         let request = v1::TailAuditRequest {
             replay: arguments.replay,
-            node_snid,
+            node_snid: node_snid(&naming, arguments.node.as_deref())?,
+            zones: zone_ranges(&mut naming, &arguments.zone).await?,
             alarms: arguments.alarms,
             scid: arguments.scid,
         };
         let following = "following the audit log";
         let mut events = client
-            .tail_audit(request)
+            .tail_audit(request.clone())
             .await
             .map_err(Failure::server(following))?
             .into_inner();
@@ -201,12 +213,63 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
                     status,
                 });
             };
+            // A server of release 1.1.0 does not filter by zones.
+            if !request.wants(&event) {
+                continue;
+            }
             let event = name(event, &mut naming).await?;
             output.line(&event)?;
             left = left.map(|left| left - 1);
         }
         Ok(())
     })
+}
+
+/// The SnID of the node that `--node` names; 0 without it.
+fn node_snid(naming: &NameCache, node: Option<&str>) -> Result<u32, Failure> {
+    node.map_or(Ok(0), |name| {
+        naming
+            .node_number(name)
+            .ok_or_else(|| Failure::UnknownNode {
+                name: name.to_owned(),
+            })
+    })
+}
+
+/// The ScIDs that `--zone` names. A number need not be declared, because events can be older than the policy.
+async fn zone_ranges(
+    naming: &mut NameCache,
+    given: &[String],
+) -> Result<Vec<v1::ZoneRange>, Failure> {
+    let mut ranges = Vec::new();
+    if given.is_empty() {
+        return Ok(ranges);
+    }
+    let names = naming.newest_policy().await?;
+    for text in given {
+        let number = text
+            .parse()
+            .ok()
+            .or((text == "outside").then_some(ScId::OUTSIDE.0));
+        let zones = match number {
+            Some(scid) => names.with_accounts(&Zones::one(ScId(scid))),
+            None => select_zones("--zone", &names, text)?,
+        };
+        ranges.extend(
+            zones
+                .runs()
+                .iter()
+                .map(|&(first, last)| v1::ZoneRange { first, last }),
+        );
+    }
+    if ranges.is_empty() {
+        let problem = "the group has no zones".to_owned();
+        return Err(Failure::Filter {
+            option: "--zone",
+            problem,
+        });
+    }
+    Ok(ranges)
 }
 
 async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Result<Event, Failure> {
@@ -233,6 +296,14 @@ async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Result<Event, Fa
     {
         let is_dsi = ScId(tscid) == ScId::MANAGEMENT;
         named.rule_text = if is_dsi { "DSI's own files" } else { "no rule" }.to_owned();
+    }
+    if named.refusal.rule == 0
+        && matches!(
+            named.refusal.cause(),
+            Some(Reason::Activity | Reason::Quarantined)
+        )
+    {
+        named.rule_text = "no rule".to_owned();
     }
     if named.refusal.is_file() && named.target.scid == 0 {
         named.target.context = None;

@@ -59,6 +59,7 @@ impl Policies<'_> {
             self.known.newest = match load_policy::open(self.file, self.profile) {
                 // A cluster without a policy has denials too, and they can be explained.
                 Err(Failure::Server { status, .. }) if status.code() == Code::NotFound => None,
+                Err(Failure::Limited) => None,
                 opened => Some(opened?),
             };
         }
@@ -162,7 +163,7 @@ fn fetch(id: &str, profile: &Path) -> Result<(Denial, Vec<v1::Node>), Failure> {
     Session::open(profile)?.with_leader(async |mut client| {
         let request = v1::ReadAuditRequest {
             id: id.to_owned(),
-            node_snid: 0,
+            ..v1::ReadAuditRequest::default()
         };
         let mut events = client
             .read_audit(request)

@@ -8,7 +8,7 @@ mod compile;
 mod confirm;
 pub mod defaults;
 mod delivery;
-mod diff;
+pub(super) mod diff;
 mod drift;
 mod expectations;
 mod exposure;
@@ -18,12 +18,13 @@ mod infer;
 mod learn;
 mod live;
 mod lockout;
+pub(super) mod reach;
 mod recorded;
 mod retention;
 mod rollback;
 mod show;
 mod sign;
-mod unused;
+pub(super) mod unused;
 pub(super) mod validate;
 
 use std::path::Path;
@@ -130,6 +131,15 @@ pub enum PolicyCommand {
         after_help = "Exits with 0 if the access is always allowed, 1 if it is denied in some or all cases, and 2 or more if there is no answer.\n\nExamples:\n  dsictl policy can web connect db --port 5432\n  dsictl policy can web unix_connect default --path /run/systemd/private\n  dsictl policy can web write /var/log/nginx/error.log\n  dsictl policy can mme sctp hss --port 3868\n  dsictl policy can default start --unit nginx.service\n  dsictl policy can phonemania@munster network:send ringbell@colby\n  dsictl policy can --policy shop.xml outside:198.51.100.7 connect shop --port 443\n  dsictl policy can --policy telecom.xml default execute phonemania\n  dsictl policy can phonemania net_admin"
     )]
     Can(PolicyCan),
+    /// List the shortest chains by which one zone can reach or influence another
+    ///
+    /// A step is a port, a socket, a server's answers, a file that one zone writes and the other reads, a process or
+    /// system permission, or `default`. Each step names its rules. Exits with 0 if there is a chain, and with 1 if there is
+    /// none.
+    #[command(
+        after_help = "Examples:\n  dsictl policy reach shop bank\n  dsictl policy reach shop bank --except nginx,backup --policy hosting.xml\n  dsictl policy reach customers customers"
+    )]
+    Reach(reach::PolicyReach),
     /// Test a policy against files of expectations, without a cluster
     ///
     /// Each line holds one expectation: allow or deny, then a query as for `policy can`. Write `port N`, `from port N`
@@ -254,6 +264,9 @@ pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Ex
     // `policy can`, `test`, `diff` and `drift` exit with 1 for a negative answer, so their failures need another exit code.
     let unanswered = |failure| Failure::Unanswered(Box::new(failure));
     match command {
+        PolicyCommand::Reach(arguments) => {
+            return reach::reach(&arguments, profile, output).map_err(unanswered);
+        }
         PolicyCommand::Can(arguments) => {
             return can::can(&arguments, profile, output).map_err(unanswered);
         }

@@ -75,7 +75,7 @@ impl Report for Providers {
                     name,
                     whom,
                     &it.issuer,
-                    &grant.roles.join(", "),
+                    &super::shared::inspection::roles_text(&grant.roles, &grant.zones),
                     &claims.join(", "),
                 ]
                 .map(str::to_owned)
@@ -110,10 +110,14 @@ fn read(path: &Path) -> Result<v1::Provider, Failure> {
 /// Runs a `dsictl provider` command.
 pub fn run(command: ProviderCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
-    session.with_leader(async |_| match command {
+    session.with_leader(async |mut client| match command {
         ProviderCommand::Set { name, file } => {
             let mut request = v1::SetProviderRequest::default();
-            (request.name, request.provider) = (name.clone(), Some(read(&file)?));
+            let provider = read(&file)?;
+            if provider.grants.iter().any(|grant| !grant.zones.is_empty()) {
+                crate::client::policies::require_limits(&mut client).await?;
+            }
+            (request.name, request.provider) = (name.clone(), Some(provider));
             let answer = session.logins().set_provider(request).await;
             output.report(&Ended::of(answer.map_err(Failure::server("setting the provider"))?))?;
             output.note(&format!(

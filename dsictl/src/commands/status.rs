@@ -51,6 +51,11 @@ pub(super) struct ClusterStatus {
     /// The zones of an enforcing policy that have `mode="permissive"`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub permissive_zones: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    zone_quarantines: Vec<super::zone::QuarantineReport>,
+    /// The zones that the administrator is limited to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    limited_to: Vec<String>,
     /// The policy that awaits confirmation. It is the active policy, unless it has a canary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed: Option<Unconfirmed>,
@@ -182,6 +187,13 @@ impl Report for ClusterStatus {
                 self.permissive_zones.join(", ")
             )?;
         }
+        if !self.zone_quarantines.is_empty() {
+            let zones = Vec::from_iter(self.zone_quarantines.iter().map(|held| held.zone.as_str()));
+            writeln!(out, "zones    in quarantine: {}", zones.join(", "))?;
+        }
+        if !self.limited_to.is_empty() {
+            writeln!(out, "view     limited to {}", self.limited_to.join(", "))?;
+        }
         write!(out, "keys     epoch {}", self.key_epoch)?;
         match self.next_key_epoch {
             None => writeln!(out)?,
@@ -266,6 +278,12 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
         .collect();
     Ok(ClusterStatus {
         cluster: status.cluster_name,
+        zone_quarantines: status
+            .zone_quarantines
+            .into_iter()
+            .map(Into::into)
+            .collect(),
+        limited_to: status.limited_to,
         uuid: Uuid::from_slice(&status.cluster_uuid)
             .map_or_else(|_| "-".to_owned(), |uuid| uuid.to_string()),
         servers: session

@@ -81,7 +81,10 @@ impl Failure {
             }
             Self::UnknownSigner { .. } | Self::SignerNamed { .. } => Exit::Usage,
             Self::NotASigner { .. } | Self::NotSubmitted { .. } => Exit::NotPermitted,
+            Self::Limited => Exit::NotPermitted,
+            Self::OldServers => Exit::Failed,
             Self::NotInForce { .. }
+            | Self::QuarantineNotInForce { .. }
             | Self::NoQuorum { .. }
             | Self::NotConfined { .. }
             | Self::NotRestarted { .. }

@@ -221,6 +221,10 @@ impl Failure {
             Self::StillRejected { .. } | Self::NotInPhaseYet { .. } | Self::NotAppliedYet { .. } => {
                 "the server keeps trying; `dsictl node list` shows each node's last error".to_owned()
             }
+            Self::Limited => "`dsictl policy show` lists your rules; --policy examines a file".to_owned(),
+            Self::QuarantineNotInForce { .. } => {
+                "a node gets the change when it reconnects; `dsictl status` shows each node's state".to_owned()
+            }
             Self::PathsFailed { .. } => {
                 "check that the peer's smd is running, and that firewalls pass the UDP ports of `dsictl net show`; if \
                  the network drops IP options, use `dsictl net set --transport auto`"

@@ -15,11 +15,12 @@ use dsi_engine::text::escape_unprintable;
 use dsi_engine::{Reason, files::is_system, protocols::name_of};
 use dsp_schema::analysis::{
     Answer, Case, Describer, FileAnalysis, FileCase, FileCause, FileQuestion, Finding,
-    ProtocolAnalysis, ProtocolQuestion, Query, Question, SetSummary, Space, Span, Step, Topic,
-    When, Within,
+    ProtocolAnalysis, ProtocolQuestion, Query, Question, Reach, SetSummary, Space, Span, Step,
+    Topic, When, Within,
 };
 use serde::Serialize;
 
+use super::reach::{self, ChainReport};
 use crate::output::Output;
 
 /// The most cases of an answer that the text report shows; JSON has all of them.
@@ -122,6 +123,9 @@ pub struct AnswerReport {
     pub(super) permission: &'static str,
     pub(super) verdict: &'static str,
     pub(super) cases: Vec<CaseReport>,
+    /// For a question about reach, the chains. It has no cases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) chains: Option<Vec<ChainReport>>,
     /// A rule that would allow the access, if it is denied only for lack of a grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) remedy: Option<String>,
@@ -135,6 +139,7 @@ pub struct Answerer<'p> {
     asked: &'p NamedPolicy,
     files: OnceCell<FileAnalysis<'p>>,
     protocols: OnceCell<ProtocolAnalysis<'p>>,
+    reach: OnceCell<Reach<'p>>,
     /// This machine's files, if their permissions count.
     machine: Option<FileScan>,
 }
@@ -145,6 +150,7 @@ impl<'p> Answerer<'p> {
             asked,
             files: OnceCell::new(),
             protocols: OnceCell::new(),
+            reach: OnceCell::new(),
             machine: None,
         }
     }
@@ -178,6 +184,13 @@ impl<'p> Answerer<'p> {
             Topic::Association(question) => {
                 AnswerReport::of_association(asked, question, when, within)
             }
+            Topic::Reach(question) => {
+                let reach = self
+                    .reach
+                    .get_or_init(|| Reach::new(&asked.policy, dsi_advisor::time::now()));
+                let chains = reach.chains(question, reach::LIMIT).into_iter();
+                AnswerReport::of_chains(chains.map(|chain| ChainReport::of(asked, chain)).collect())
+            }
         };
         AnswerReport {
             members: query.members.clone(),
@@ -187,6 +200,20 @@ impl<'p> Answerer<'p> {
 }
 
 impl AnswerReport {
+    fn of_chains(chains: Vec<ChainReport>) -> Self {
+        use dsp_schema::analysis::Verdict::{Allowed, Denied};
+        Self {
+            members: None,
+            class: "chain",
+            permission: "reach",
+            verdict: if chains.is_empty() { Denied } else { Allowed }.name(),
+            cases: Vec::new(),
+            chains: Some(chains),
+            remedy: None,
+            warning: None,
+        }
+    }
+
     pub fn of(asked: &NamedPolicy, question: &Question, when: &When, answer: &Answer) -> Self {
         let (class, permission) = match question {
             Question::Permission { receive: true, .. } => ("network", "receive"),
@@ -235,6 +262,7 @@ impl AnswerReport {
             permission,
             verdict: answer.verdict().name(),
             cases: answer.cases.iter().map(case).collect(),
+            chains: None,
             warning: danger(&[*question]).filter(|_| remedy.is_some()),
             remedy,
         }
@@ -331,6 +359,7 @@ impl AnswerReport {
             permission: question.access.name(),
             verdict: answer.verdict().name(),
             cases: answer.cases.iter().map(case).collect(),
+            chains: None,
             remedy,
             warning: warning.flatten(),
         }
@@ -373,6 +402,7 @@ impl AnswerReport {
             permission: name_of(question.protocol).unwrap_or("other"),
             verdict: answer.verdict().name(),
             cases: answer.cases.iter().map(case).collect(),
+            chains: None,
             remedy: grant.map(|it| it.xml("", None)),
             warning: None,
         }
@@ -380,6 +410,13 @@ impl AnswerReport {
 
     /// Writes the details of a query's answer, which follow the line with its verdict.
     pub fn text(&self, out: &mut dyn Write, indent: &str) -> io::Result<()> {
+        for chain in self.chains.iter().flatten() {
+            writeln!(out, "{indent}{}", chain.title())?;
+            chain.write_steps(out)?;
+        }
+        if self.chains.as_ref().is_some_and(Vec::is_empty) {
+            writeln!(out, "{indent}no chain leads there")?;
+        }
         for case in self.cases.iter().take(SHOWN_CASES) {
             // If a case has several findings, its hosting check is shown only if a rule decided that check.
             let shown_findings: Vec<&str> = case

@@ -91,6 +91,7 @@ pub fn diff(arguments: &PolicyDiff, profile: &Path, output: &Output) -> Result<E
     let differs = DiffReport {
         recorded,
         live_flows: live_flows(arguments, &before, &after, profile)?,
+        new_chains: super::reach::new_chains(&before, &after),
         ..compare(&pair, &found)
     };
     output.report(&differs)?;
@@ -101,6 +102,14 @@ pub fn diff(arguments: &PolicyDiff, profile: &Path, output: &Output) -> Result<E
             Exit::Failed
         },
     )
+}
+
+/// What the command prints for two policies, without recorded and live flows.
+pub fn between(before: &NamedPolicy, after: &NamedPolicy) -> DiffReport {
+    DiffReport {
+        new_chains: super::reach::new_chains(before, after),
+        ..differs(before, after)
+    }
 }
 
 /// The live flows that the change would cut off. An unreadable history is an error only if flows were requested.

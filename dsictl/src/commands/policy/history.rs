@@ -31,22 +31,22 @@ pub struct PolicyHistory {
 /// A policy in the server's store.
 #[derive(Serialize)]
 pub struct Stored {
-    pub(super) version: u64,
-    pub(super) mode: String,
-    pub(super) version_label: String,
-    pub(super) comment: String,
-    pub(super) applied_by: String,
+    pub version: u64,
+    pub mode: String,
+    pub version_label: String,
+    pub comment: String,
+    pub applied_by: String,
     /// When the policy was applied, in RFC 3339.
-    pub(super) applied: String,
-    pub(super) rules: u32,
-    pub(super) image_bytes: u64,
-    pub(super) source_sha256: String,
+    pub applied: String,
+    pub rules: u32,
+    pub image_bytes: u64,
+    pub source_sha256: String,
     /// The version's role in confirm-or-roll-back; see [`state_of`].
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(super) state: String,
+    pub state: String,
     /// The seconds that are left to confirm the policy.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) confirm_within_seconds: Option<u64>,
+    pub confirm_within_seconds: Option<u64>,
 }
 
 impl Stored {

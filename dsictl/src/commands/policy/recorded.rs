@@ -18,7 +18,7 @@ use crate::{
     input::{self, lines::Lines},
 };
 
-/// Passes each event in `files` to `take`, where `-` is standard input. Without files it reads the server's audit log.
+/// Passes each denial in `files` to `take`, where `-` is standard input. Without files it reads the server's audit log.
 /// `node` limits the events to one node, by name or SnID.
 pub fn each(
     files: &[PathBuf],
@@ -26,6 +26,11 @@ pub fn each(
     profile: &Path,
     take: &mut dyn FnMut(&Denial),
 ) -> Result<(), Failure> {
+    let take = &mut |event: &Denial| {
+        if event.reason != dsi_api::audit::ACTIVITY {
+            take(event);
+        }
+    };
     if files.is_empty() {
         return of_server(node, profile, take);
     }
@@ -49,8 +54,8 @@ fn of_server(
             None => 0,
         };
         let request = v1::ReadAuditRequest {
-            id: String::new(),
             node_snid,
+            ..v1::ReadAuditRequest::default()
         };
         let mut events = client
             .read_audit(request)

@@ -7,18 +7,23 @@ use std::{
 };
 
 use clap::Args;
+use dsi_advisor::time::moment_ms;
 use dsi_api::v1;
 use dsi_engine::text::escape_unprintable;
 use dsi_storage::files;
 use dsp_schema::input::files::{File, PackError};
+use dsp_schema::policy::RuleName;
 use serde::Serialize;
 
 use super::history::Stored;
 use crate::{
-    client::policies::fetch,
+    client::{
+        policies::{fetch, fetch_view},
+        session::Session,
+    },
     failure::Failure,
     input::policy_file::ALONE,
-    output::{Output, Report},
+    output::{Output, Report, table},
 };
 
 /// `dsictl policy show`
@@ -87,9 +92,69 @@ impl Report for Shown {
     }
 }
 
+/// What an administrator who is limited to zones sees of a policy.
+#[derive(Serialize)]
+struct OwnRules {
+    version: u64,
+    mode: String,
+    applied: String,
+    own_rules: Vec<OwnRule>,
+}
+
+#[derive(Serialize)]
+struct OwnRule {
+    number: u32,
+    text: String,
+    #[serde(flatten)]
+    name: Option<RuleName>,
+}
+
+impl OwnRules {
+    fn fetch(profile: &Path, version: Option<u64>) -> Result<Self, Failure> {
+        let (info, view) = Session::open(profile)?
+            .with_leader(async |mut client| fetch_view(&mut client, version.unwrap_or(0)).await)?;
+        let rules = view.rules.into_iter().map(|(number, text)| OwnRule {
+            number,
+            text,
+            name: view.names.rule(number).cloned(),
+        });
+        Ok(Self {
+            version: info.version,
+            mode: info.mode,
+            applied: moment_ms(info.applied_unix_ms),
+            own_rules: rules.collect(),
+        })
+    }
+}
+
+impl Report for OwnRules {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(
+            out,
+            "version    {}\nmode       {}\napplied    {}\n",
+            self.version, self.mode, self.applied
+        )?;
+        let rows = self.own_rules.iter().map(|rule| {
+            let name = rule.name.clone().unwrap_or_default();
+            let place = format!("{} line {}", name.file.unwrap_or_default(), name.line);
+            vec![
+                place.trim_start().to_owned(),
+                rule.text.clone(),
+                name.comment.unwrap_or_default(),
+            ]
+        });
+        table(out, &["PLACE", "RULE", "COMMENT"], &Vec::from_iter(rows))
+    }
+}
+
 /// `dsictl policy show`
 pub fn show(arguments: &PolicyShow, profile: &Path, output: &Output) -> Result<(), Failure> {
-    let (info, policy) = fetch(profile, arguments.version)?;
+    let (info, policy) = match fetch(profile, arguments.version) {
+        Err(Failure::Limited) if !arguments.xml && arguments.image.is_none() => {
+            return output.report(&OwnRules::fetch(profile, arguments.version)?);
+        }
+        fetched => fetched?,
+    };
     let signed_by: Vec<_> = policy
         .signed_by()
         .iter()

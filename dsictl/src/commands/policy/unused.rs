@@ -2,13 +2,14 @@
 //! `dsictl policy unused`: lists the rules of the active policy that have decided nothing in a period.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io::{self, Write},
     path::Path,
     time::Duration,
 };
 
 use clap::Args;
+use dsi_advisor::policy::NamedPolicy;
 use dsi_advisor::{
     flows::gaps::Gaps,
     unused::{RuleUsage, UnusedReport},
@@ -75,6 +76,20 @@ async fn find(
     client: &mut Client,
     since_ms: i64,
 ) -> Result<UnusedReport, Failure> {
+    let version = status(client).await?.policy_version;
+    let (info, active) = fetch_from(session, client, Some(version).filter(|it| *it > 0)).await?;
+    let active = load_policy::signed(active)?;
+    let (usage, gaps) = usage(session, client, (&info, &active), since_ms).await?;
+    Ok(usage.report(since_ms, gaps))
+}
+
+/// The uses of the active policy's rules since a time, and what is missing from them.
+pub async fn usage<'p>(
+    session: &Session,
+    client: &mut Client,
+    (info, active): (&v1::PolicyInfo, &'p NamedPolicy),
+    since_ms: i64,
+) -> Result<(RuleUsage<'p>, Gaps), Failure> {
     let request = v1::ListRuleUsesRequest {
         since_unix_ms: since_ms,
     };
@@ -82,16 +97,13 @@ async fn find(
     let answer = answer
         .map_err(Failure::server("reading the uses of rules"))?
         .into_inner();
-    let mut uses: BTreeMap<u64, BTreeSet<u32>> = BTreeMap::new();
+    let mut uses: BTreeMap<u64, BTreeMap<u32, i64>> = BTreeMap::new();
     for used in &answer.uses {
         uses.entry(used.policy_version)
             .or_default()
-            .insert(used.rule);
+            .insert(used.rule, used.last_unix_ms);
     }
-    let version = status(client).await?.policy_version;
-    let (info, active) = fetch_from(session, client, Some(version).filter(|it| *it > 0)).await?;
-    let active = load_policy::signed(active)?;
-    let mut usage = RuleUsage::new(&active, info.applied_unix_ms);
+    let mut usage = RuleUsage::new(active, info.applied_unix_ms);
     let numbers = uses.remove(&info.version).unwrap_or_default();
     usage.add_uses(info.version, Some(active.policy.model()), &numbers);
 
@@ -117,7 +129,7 @@ async fn find(
         usage.add_uses(version, document.as_ref(), &numbers);
     }
     let gaps = Gaps::new(since_ms, answer.complete_since_unix_ms, &answer.losses);
-    Ok(usage.report(since_ms, gaps))
+    Ok((usage, gaps))
 }
 
 /// The parsed document of a policy version; `None` if the server no longer has it, or this release cannot verify or

@@ -8,7 +8,7 @@ use dsi_api::v1::{self, PolicyBundle};
 use dsi_bundle::policy::MAX_MESSAGE;
 use dsi_engine::ScId;
 use dsi_storage::files;
-use dsp_schema::Names;
+use dsp_schema::{Names, Zones};
 use prost::Message as _;
 use serde::Serialize;
 
@@ -52,6 +52,24 @@ pub fn zone_number(names: &Names, zone: &ScidArgument) -> Result<u32, Failure> {
     };
     let option = "--zone";
     Err(Failure::Filter { option, problem })
+}
+
+/// The zones that an option names: a zone, a group, an account or an include.
+pub fn select_zones(option: &'static str, names: &Names, text: &str) -> Result<Zones, Failure> {
+    names.select(text).ok_or_else(|| Failure::Filter {
+        option,
+        problem: format!(
+            "the active policy declares no zone, group, account or include `{text}`; `dsictl policy show` lists them"
+        ),
+    })
+}
+
+/// An administrator's roles, with the zones that they are limited to.
+pub fn roles_text(roles: &[String], zones: &[String]) -> String {
+    match zones {
+        [] => roles.join(", "),
+        zones => format!("{} in {}", roles.join(", "), zones.join(", ")),
+    }
 }
 
 /// The zone names in a policy file, or else in the policy that is stored on this node.

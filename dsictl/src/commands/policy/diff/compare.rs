@@ -328,6 +328,7 @@ pub fn compare(pair: &Pair<'_>, found: &PolicyDifference) -> DiffReport {
         incomplete: found.incomplete,
         recorded: None,
         live_flows: None,
+        new_chains: Vec::new(),
     };
     for change in &found.changes {
         let report = &mut report;

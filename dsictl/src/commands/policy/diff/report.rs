@@ -223,6 +223,9 @@ pub struct DiffReport {
     pub(super) recorded: Option<Impact>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) live_flows: Option<CutOffReport>,
+    /// The chains between operators that the change opens.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) new_chains: Vec<super::super::reach::ChainReport>,
     #[serde(skip)]
     pub(super) lines: Vec<Line>,
 }
@@ -255,6 +258,10 @@ impl Report for DiffReport {
             if let Some(flows) = line.flows {
                 writeln!(out, "    recorded: {flows} flows")?;
             }
+        }
+        for chain in &self.new_chains {
+            writeln!(out, "! new chain between operators: {}", chain.title())?;
+            chain.write_steps(out)?;
         }
         if self.settings.is_empty() && self.changes.is_empty() {
             writeln!(
