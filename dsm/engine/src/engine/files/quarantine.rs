@@ -41,7 +41,7 @@ pub(super) fn is_closable(path: &[u8]) -> bool {
 
 impl<M: Memory> Tree<M> {
     /// The quarantined zone because of which `zone` may not use a file. That is `zone` itself, or one that can write the
-    /// file by a path which is closer to it than any by which `zone` can.
+    /// file by a path which is closer to it than any by which `zone` can, and than any private path of a third zone.
     pub fn quarantined_writer(
         &self,
         zone: ScId,
@@ -55,7 +55,7 @@ impl<M: Memory> Tree<M> {
         let class = self.accounts.class_of(zone);
         let mut found = None;
         at.each_name(|name| {
-            for (number, _) in self
+            for (number, node) in self
                 .nodes
                 .upward(name.node)
                 .filter(|(_, node)| node.has_grants)
@@ -76,6 +76,9 @@ impl<M: Memory> Tree<M> {
                 });
                 if let Some(writer) = writers.find(|writer| is_quarantined(*writer)) {
                     found = Some(writer);
+                    return;
+                }
+                if node.is_private {
                     return;
                 }
             }
