@@ -98,7 +98,9 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
         kind::PROGRAM_SIGNER => program_signer::set(record.bytes)?,
         kind::LINKS => files::import(record.bytes)?,
         kind::POLICY => policy::import(record).map_err(|it| it.errno())?,
-        kind::QUARANTINE => quarantine::set(record.bytes).map(drop).map_err(|it| it.errno())?,
+        kind::QUARANTINE => quarantine::set(record.bytes)
+            .map(drop)
+            .map_err(|it| it.errno())?,
         kind::LEVELS => levels::import(record),
         kind::TRANSPORT | kind::VERIFIED => transport::import(record)?,
         kind::HOST => hosts::import(record).map_err(|it| it.errno())?,

@@ -41,7 +41,12 @@ pub(super) fn record_change(zone: ScId, path: &[u8], hook: &'static str) {
     static SEEN: Told<4096> = Told::new();
     let what = Name::whole(path).hash() ^ Name::whole(hook.as_bytes()).hash().rotate_left(1);
     let (pid, _) = audit::current();
-    if SEEN.is_due(zone, (what >> 32) as u32 ^ what as u32, pid, audit::period()) {
+    if SEEN.is_due(
+        zone,
+        (what >> 32) as u32 ^ what as u32,
+        pid,
+        audit::period(),
+    ) {
         let ends = [zone, ScId::KERNEL];
         let context = AuditContext::local(Class::System, "write", hook, ends, Object::File(path));
         describe(RECORDED, &context, true, audit::activity);

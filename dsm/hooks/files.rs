@@ -75,7 +75,9 @@ pub(crate) fn is_known_open(
         return false;
     }
     let at = view.places.at(&view.rules.tree, device, words);
-    if !quarantine::get(held).is_empty() && check::quarantine_of(view, zone, &at, &Ordinary(file, held), held).is_some() {
+    if !quarantine::get(held).is_empty()
+        && check::quarantine_of(view, zone, &at, &Ordinary(file, held), held).is_some()
+    {
         return false;
     }
     let request = Request::new(zone, access, policy::moment());
@@ -114,10 +116,17 @@ pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
 /// Records an exec for the audit level `activity`. A script is named as the process has named it,
 /// and any other program by its real path.
 #[cold]
-pub(super) fn record_exec(ends: [ScId; 2], program: &Program<'_>, hook: &'static str, held: &Held<'_>) {
+pub(super) fn record_exec(
+    ends: [ScId; 2],
+    program: &Program<'_>,
+    hook: &'static str,
+    held: &Held<'_>,
+) {
     let record = |path: &[u8]| activity::record_exec(ends, path, hook);
     match files::view(held).filter(|_| program.interpreter().is_none()) {
-        Some(view) => Check::of(ends[1], view, hook, held).with_path(program.image().file().dentry(), record),
+        Some(view) => {
+            Check::of(ends[1], view, hook, held).with_path(program.image().file().dentry(), record)
+        }
         None => record(program.path()),
     }
 }

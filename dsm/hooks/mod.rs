@@ -152,7 +152,12 @@ fn report_denial(decision: Decision, context: &AuditContext<'_>, may_notify: boo
 
 /// Describes a decision and the running process to `report`.
 #[inline(always)]
-fn describe(decision: Decision, context: &AuditContext<'_>, may_notify: bool, report: fn(&Denial<'_>)) {
+fn describe(
+    decision: Decision,
+    context: &AuditContext<'_>,
+    may_notify: bool,
+    report: fn(&Denial<'_>),
+) {
     // Record the details of the running process for the manager's reports. A denied packet does not
     // need this, because its process was recorded when it made the socket call.
     if may_notify && context.class != Class::Network {

@@ -27,7 +27,10 @@ pub(crate) fn has_activity() -> bool {
 fn note_activity() {
     let zones = ZONES.iter().map(|zone| zone.load(Ordering::Relaxed) as u32);
     let mut levels = zones.chain([DEFAULT.load(Ordering::Relaxed)]);
-    HAS_ACTIVITY.store(levels.any(|level| level == Level::Activity as u32), Ordering::Relaxed);
+    HAS_ACTIVITY.store(
+        levels.any(|level| level == Level::Activity as u32),
+        Ordering::Relaxed,
+    );
 }
 
 /// Returns the level of recording for traffic between two zones: the higher of the levels set for

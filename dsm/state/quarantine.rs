@@ -17,7 +17,9 @@ static ENTRIES: RcuCell<KVVec<u64>> = RcuCell::empty();
 /// Returns the set. Any context.
 #[inline(always)]
 pub(crate) fn get<'a>(held: &'a Held<'_>) -> Quarantine<'a> {
-    ENTRIES.get(held).map_or(Quarantine::NONE, |entries| Quarantine::new(entries))
+    ENTRIES
+        .get(held)
+        .map_or(Quarantine::NONE, |entries| Quarantine::new(entries))
 }
 
 /// Replaces the set with pairs of a ScID and a SnID. Returns whether it has changed. Sleeps.
@@ -29,7 +31,9 @@ pub(crate) fn set(pairs: &[u8]) -> Result<bool, Refusal> {
     for pair in pairs.chunks_exact(8) {
         let number = |bytes: Option<&[u8; 4]>| bytes.copied().map_or(0, u32::from_ne_bytes);
         let node = u16::try_from(number(pair.last_chunk())).map(SnId::from_u16);
-        let entry = node.ok().and_then(|node| Quarantine::entry(ScId(number(pair.first_chunk())), node));
+        let entry = node
+            .ok()
+            .and_then(|node| Quarantine::entry(ScId(number(pair.first_chunk())), node));
         entries.push(entry.ok_or(Refusal::Quarantine)?, GFP_KERNEL)?;
     }
     entries.sort_unstable();
@@ -38,7 +42,9 @@ pub(crate) fn set(pairs: &[u8]) -> Result<bool, Refusal> {
         return Ok(false);
     }
     let count = entries.len();
-    let entries = (count > 0).then(|| KBox::new(entries, GFP_KERNEL)).transpose()?;
+    let entries = (count > 0)
+        .then(|| KBox::new(entries, GFP_KERNEL))
+        .transpose()?;
     let old = ENTRIES.swap(entries);
     super::changed();
     drop(old);
@@ -50,7 +56,11 @@ pub(crate) fn set(pairs: &[u8]) -> Result<bool, Refusal> {
 pub(crate) fn export(sink: &mut Sink) -> Result {
     let mut pairs = KVVec::with_capacity(8 * MAX_ENTRIES, GFP_KERNEL)?;
     ptrmap::read(|held| {
-        for entry in ENTRIES.get(held).into_iter().flat_map(|entries| entries.iter()) {
+        for entry in ENTRIES
+            .get(held)
+            .into_iter()
+            .flat_map(|entries| entries.iter())
+        {
             let numbers = [(entry >> 32) as u32, *entry as u32];
             for byte in numbers.into_iter().flat_map(u32::to_ne_bytes) {
                 let _ = pairs.push_within_capacity(byte);

@@ -79,7 +79,10 @@ impl Service {
                         && !policy.quarantine().names(zones.0)
                         && !policy.quarantine().names(zones.1) =>
                 {
-                    (classes, what | Self::OF_ACCOUNTS | policy.meta().version() << 48)
+                    (
+                        classes,
+                        what | Self::OF_ACCOUNTS | policy.meta().version() << 48,
+                    )
                 }
                 _ => (zones, what),
             },

@@ -90,14 +90,20 @@ pub(crate) fn init() {
 /// [holds](hold) the denial for each channel that suppresses it. The first denial of an access has
 /// a further budget of events.
 #[inline(always)]
-pub(crate) fn admit(origin: Origin, kind: u32, [may_log, may_send]: [bool; 2], is_first: bool) -> (bool, bool) {
+pub(crate) fn admit(
+    origin: Origin,
+    kind: u32,
+    [may_log, may_send]: [bool; 2],
+    is_first: bool,
+) -> (bool, bool) {
     let (origin, scid) = match origin {
         Origin::Own(scid) => (bindings::DSM_AUDIT_OWN, scid.0),
         Origin::Strangers => (u32::MAX, 0),
         Origin::Node(snid) => (snid.get(), 0),
     };
     // SAFETY: any context but NMI.
-    let outcome = unsafe { bindings::dsm_audit_admit(origin, scid, kind, may_log, may_send, is_first) };
+    let outcome =
+        unsafe { bindings::dsm_audit_admit(origin, scid, kind, may_log, may_send, is_first) };
     let has = |flag: u32| outcome & flag != 0;
     (
         has(bindings::DSM_AUDIT_IS_LOGGED),

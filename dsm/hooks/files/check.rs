@@ -13,7 +13,9 @@ use crate::engine::machine::{self, Part};
 use crate::engine::quarantine::REFUSAL;
 use crate::engine::{Class, Decision, Reason, ScId, SystemPermission, Told};
 use crate::hooks::processes::{self, cred};
-use crate::hooks::{activity, enforce, refuse, suppress_repeats, AuditContext, Object, Refused, Verdict};
+use crate::hooks::{
+    activity, enforce, refuse, suppress_repeats, AuditContext, Object, Refused, Verdict,
+};
 use crate::state::files::{self, View};
 use crate::state::{followed, objects, policy, quarantine, records, tasks};
 use crate::sys::files::{acting, Acting, Dentry, Heap, Inode, Room};
@@ -123,7 +125,10 @@ pub(super) fn quarantine_of(
     held: &Held<'_>,
 ) -> Option<FileDecision> {
     let is_quarantined = |zone| policy::is_quarantined(zone, held);
-    let owner = view.rules.tree.quarantined_writer(zone, at, object, is_quarantined)?;
+    let owner = view
+        .rules
+        .tree
+        .quarantined_writer(zone, at, object, is_quarantined)?;
     Some(FileDecision {
         decision: REFUSAL,
         owner,
@@ -223,7 +228,9 @@ impl<'a> Check<'a> {
     #[cold]
     fn record_change(&self, file: Dentry<'_>) {
         if !self.private_only && !file.inode(self.held).is_some_and(|inode| inode.is_device()) {
-            self.with_path(file, |path| activity::record_change(self.zone, path, self.hook));
+            self.with_path(file, |path| {
+                activity::record_change(self.zone, path, self.hook)
+            });
         }
     }
 
@@ -277,8 +284,12 @@ impl<'a> Check<'a> {
         let at = self.locate(file, &mut room);
         let mut object = File::new(file, (access, usage), at.as_ref(), self.held);
         object.is_for_planter = self.is_for_planter;
-        let closed = at.as_ref().filter(|_| !quarantine::get(self.held).is_empty());
-        if let Some(refusal) = closed.and_then(|at| quarantine_of(self.view, self.zone, at, &object, self.held)) {
+        let closed = at
+            .as_ref()
+            .filter(|_| !quarantine::get(self.held).is_empty());
+        if let Some(refusal) =
+            closed.and_then(|at| quarantine_of(self.view, self.zone, at, &object, self.held))
+        {
             return refusal;
         }
         match &at {
@@ -390,8 +401,15 @@ impl<'a> Check<'a> {
 
     /// Logs and enforces the denial of an access to a file.
     #[cold]
-    fn report_file(&self, result: FileDecision, file: Dentry<'_>, permission: &'static str) -> Verdict {
-        self.with_path(file, |path| self.report(result.decision, result.owner, permission, path))
+    fn report_file(
+        &self,
+        result: FileDecision,
+        file: Dentry<'_>,
+        permission: &'static str,
+    ) -> Verdict {
+        self.with_path(file, |path| {
+            self.report(result.decision, result.owner, permission, path)
+        })
     }
 
     /// Calls `f` with a file's path for the audit. If the file is not reachable through PID 1's

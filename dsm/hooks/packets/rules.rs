@@ -137,7 +137,9 @@ impl Arrival<'_> {
         };
         if let Some(reason) = sender.fault {
             let owner = sockets::owner_of(self.socket);
-            return ruling(refuse(self.policy, reason).and(|| unless_quarantined(self.policy, owner)));
+            return ruling(
+                refuse(self.policy, reason).and(|| unless_quarantined(self.policy, owner)),
+            );
         }
         if sender.peer.scid == ScId::KERNEL && packet.is_kernel_reply() {
             return ruling(Decision::PERMIT);

@@ -14,7 +14,8 @@ use crate::engine::instance::MAX_PATH;
 use crate::engine::{xattr, Class, Decision, Policy, Reason, ScId, SystemPermission, Transition};
 use crate::hooks::sockets::identity;
 use crate::hooks::{
-    activity, enforce, files, record_rule_use, refuse, unless_quarantined, AuditContext, Object, Refused, Verdict,
+    activity, enforce, files, record_rule_use, refuse, unless_quarantined, AuditContext, Object,
+    Refused, Verdict,
 };
 use crate::state::launch::{self, Launch};
 use crate::state::{followed, nodes, owners, policy, quarantine, tasks};
@@ -112,8 +113,14 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     }
     // Nothing runs in a quarantined zone, and nothing leaves it.
     policy::with(|policy, _| {
-        let decision = unless_quarantined(policy, parent).and(|| unless_quarantined(policy, transition.scid));
-        enforce_decision_on(decision, (parent, transition.scid), HOOK, Object::Path(program.path()))
+        let decision =
+            unless_quarantined(policy, parent).and(|| unless_quarantined(policy, transition.scid));
+        enforce_decision_on(
+            decision,
+            (parent, transition.scid),
+            HOOK,
+            Object::Path(program.path()),
+        )
     })?;
     enforce_decision(transition.decision, (parent, target), HOOK)?;
     if transition.scid == ScId::MANAGEMENT && !programs::keeps_management(&program.image()) {
@@ -330,7 +337,9 @@ pub(crate) fn cloned(child: TaskRef<'_>) -> Result {
     // Keep the module from being unloaded while the allocations below sleep.
     let _inside = ptrmap::read(|_| Sleeper::enter());
     // A zone that could fork would outrun the manager, which freezes its processes.
-    if ptrmap::read(|held| !quarantine::get(held).is_empty() && policy::is_quarantined(tasks::current(held), held)) {
+    if ptrmap::read(|held| {
+        !quarantine::get(held).is_empty() && policy::is_quarantined(tasks::current(held), held)
+    }) {
         return Err(EPERM);
     }
     launch::inherit(child)?;

@@ -9,7 +9,9 @@
 use super::{containers, workload};
 use crate::engine::instance::{Instance, MAX_PATH};
 use crate::engine::{Class, Reason, ScId};
-use crate::hooks::{enforce, files, refuse, unless_quarantined, AuditContext, Object, Refused, Verdict};
+use crate::hooks::{
+    enforce, files, refuse, unless_quarantined, AuditContext, Object, Refused, Verdict,
+};
 use crate::state::launch::{self, Launch};
 use crate::state::{nodes, owners, policy, tasks};
 use crate::sys::net::Sleeper;
@@ -46,7 +48,10 @@ pub(crate) fn becomes(new: CredRef<'_>, user: u32) -> Verdict {
         [ScId::DEFAULT, zone],
         Object::None,
     );
-    enforce(policy::with(|policy, _| unless_quarantined(policy, zone)), &context)?;
+    enforce(
+        policy::with(|policy, _| unless_quarantined(policy, zone)),
+        &context,
+    )?;
     // This may read a file of /proc, whose lock comes before those of the hold.
     files::shared::entering(task, zone, &inside).map_err(|_| Refused)?;
     // A tracer would go on controlling the process in its new zone.
