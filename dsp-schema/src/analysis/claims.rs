@@ -30,6 +30,7 @@ use dsi_engine::{
 };
 use std::collections::HashMap;
 use std::hash::Hash;
+use std::sync::OnceLock;
 
 /// The socket path, host name or transition that a [`Claim`] is about, beside zones, nodes, addresses and ports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -136,6 +137,53 @@ impl Claim {
 pub(super) struct Claims {
     all: Vec<Claim>,
     accounts: Accounts,
+    /// The index of the claims about several pairs, which the first look-up builds.
+    wide: OnceLock<WideIndex>,
+}
+
+/// The positions of the claims about several pairs of zones.
+#[derive(Debug, Default)]
+struct WideIndex {
+    /// Those of the claims about few pairs, once for each pair, sorted by source and target.
+    by_pair: Vec<((u128, u128), usize)>,
+    /// Those of the other claims.
+    others: Vec<usize>,
+}
+
+impl WideIndex {
+    /// The most pairs under which a claim is listed.
+    const FEW_PAIRS: u128 = 16;
+
+    fn of(claims: &[Claim]) -> Self {
+        fn numbers(set: &Set) -> impl Iterator<Item = u128> {
+            set.ranges().iter().flat_map(|&(first, last)| first..=last)
+        }
+        let mut index = Self::default();
+        for (at, claim) in claims.iter().enumerate() {
+            if claim.sources.count().saturating_mul(claim.targets.count()) > Self::FEW_PAIRS {
+                index.others.push(at);
+                continue;
+            }
+            for source in numbers(&claim.sources) {
+                let pairs = numbers(&claim.targets).map(|target| ((source, target), at));
+                index.by_pair.extend(pairs);
+            }
+        }
+        index.by_pair.sort_unstable();
+        index
+    }
+
+    /// The positions of the claims that may be about a pair, in ascending order.
+    fn find(&self, pair: (u128, u128)) -> impl Iterator<Item = usize> {
+        let later = &self.by_pair[self.by_pair.partition_point(|(it, _)| *it < pair)..];
+        let listed = later.iter().take_while(move |(it, _)| *it == pair);
+        let mut listed = listed.map(|(_, at)| *at).peekable();
+        let mut others = self.others.iter().copied().peekable();
+        std::iter::from_fn(move || match others.peek() {
+            Some(&other) => listed.next_if(|at| *at < other).or_else(|| others.next()),
+            None => listed.next(),
+        })
+    }
 }
 
 impl Claims {
@@ -220,6 +268,7 @@ impl Claims {
         Self {
             all: claims,
             accounts: *image.meta().accounts(),
+            wide: OnceLock::new(),
         }
     }
 
@@ -239,7 +288,9 @@ impl Claims {
         let (wide, single) = self
             .all
             .split_at(self.all.partition_point(|claim| claim.key().is_none()));
-        let wide = wide.iter().filter(move |claim| {
+        let index = self.wide.get_or_init(|| WideIndex::of(wide));
+        let wide = index.find((source, target)).map(|at| &wide[at]);
+        let wide = wide.filter(move |claim| {
             claim.family == family
                 && claim.sources.contains(source)
                 && claim.targets.contains(target)

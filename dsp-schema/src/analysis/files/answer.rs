@@ -248,6 +248,11 @@ impl<'p> FileAnalysis<'p> {
         }
     }
 
+    /// The value of `files` that the engine applies to a zone.
+    pub(in crate::analysis) fn mode(&self, zone: ScId) -> FileMode {
+        self.tree.mode(zone)
+    }
+
     /// Answers a question for the phase and time in `when`.
     pub fn answer(&self, question: &FileQuestion, when: &When) -> FileAnswer {
         let asked = when.within(always());

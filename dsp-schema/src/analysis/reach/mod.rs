@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The chains by which one zone can reach or influence another (docs/internals/reach.md).
 //!
-//! `links` asks the engine whether one zone affects another directly. `graph` lists the pairs for which that is worth
-//! asking, and `search` finds the shortest chains among them.
+//! `links` and `files` ask the engine whether one zone affects another directly. `graph` has the pairs for which that is
+//! worth asking, and `search` finds the shortest chains among them.
 
+mod files;
 mod graph;
 mod links;
 mod operators;
@@ -12,12 +13,12 @@ mod search;
 use super::compiled::Compiled;
 use super::files::FileAnalysis;
 use super::protocols::ProtocolAnalysis;
-use crate::policy::{FilePath, Zones};
+use crate::policy::Zones;
 use dsi_engine::ScId;
-use graph::Graph;
+use files::Listings;
+use graph::{Grants, Graph, Products};
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
-use std::rc::Rc;
 
 pub use operators::Operator;
 
@@ -26,7 +27,8 @@ pub use operators::Operator;
 pub struct ReachQuestion {
     /// Where a chain begins. It may include `outside`.
     pub from: Zones,
-    /// Where it ends. It may include `outside`. A class that is in both stands for two different accounts.
+    /// Where it ends. It may include `outside`. A class that is in both stands for two different accounts, and any other
+    /// zone that is in both is only a beginning.
     pub to: Zones,
     /// The zones that it must not pass through.
     pub except: Zones,
@@ -64,22 +66,26 @@ pub struct Reach<'p> {
     now: u64,
     files: FileAnalysis<'p>,
     protocols: OnceCell<ProtocolAnalysis<'p>>,
-    graph: Graph<'p>,
-    /// The listed paths that each zone can write, each with the rule.
-    writable: RefCell<HashMap<ScId, Rc<[(&'p FilePath, u32)]>>>,
+    grants: Grants,
+    listings: Listings<'p>,
+    graph: Graph,
     linked: RefCell<HashMap<(ScId, ScId), bool>>,
 }
 
 impl<'p> Reach<'p> {
     /// Arranges a policy as it is from the time `now` on, in seconds since 1970.
     pub fn new(policy: &'p Compiled, now: u64) -> Self {
+        let (files, mut products) = (FileAnalysis::new(policy), Products::default());
+        let grants = Grants::of(policy, &mut products);
+        let listings = Listings::of(policy, &files, now, &mut products);
         Self {
             policy,
             now,
-            files: FileAnalysis::new(policy),
+            files,
             protocols: OnceCell::new(),
-            graph: Graph::of(policy),
-            writable: RefCell::default(),
+            grants,
+            listings,
+            graph: Graph::of(policy, products),
             linked: RefCell::default(),
         }
     }

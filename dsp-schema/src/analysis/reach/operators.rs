@@ -2,14 +2,13 @@
 //! The operators of a policy, and the chains between them that a change adds.
 
 use super::super::compiled::Compiled;
+use super::files::covers_unlisted;
 use super::graph::Vertex;
 use super::{Chain, Reach, ReachQuestion};
-use crate::policy::{Body, Policy, Rule, Zones};
+use crate::policy::{Body, Class, FilePath, Policy, Rule, Zones};
 use dsi_engine::ScId;
-use std::collections::{BTreeSet, HashSet};
-
-/// The most new links for which a chain between operators is searched.
-const MAX_NEW_LINKS: usize = 256;
+use std::cell::LazyCell;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// The zones of one operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,167 +78,326 @@ impl Compiled {
     }
 }
 
-/// What a rule decides, without its location.
-fn content(rule: &Rule) -> String {
-    match &rule.body {
-        Body::Files { zone, paths } => {
-            let paths = Vec::from_iter(paths.iter().map(|listed| (listed.role, &listed.path)));
-            format!("{:?}", (rule.condition, zone, paths))
+/// Whether two rules decide the same, wherever they stand.
+fn is_alike(one: &Rule, other: &Rule) -> bool {
+    one.condition == other.condition
+        && match (&one.body, &other.body) {
+            (Body::Files { zone: a, paths: x }, Body::Files { zone: b, paths: y }) => {
+                let [x, y] = [x, y].map(|paths| paths.iter().map(|it| (it.role, &it.path)));
+                a == b && x.eq(y)
+            }
+            (one, other) => one == other,
         }
-        body => format!("{:?}", (rule.condition, body)),
-    }
 }
 
-/// The zones that a rule links or separates.
-fn zones_of(rule: &Rule) -> Vec<(u32, u32)> {
-    let runs = |zones: &[&Zones]| {
-        zones
-            .iter()
-            .flat_map(|zones| zones.runs())
-            .copied()
-            .collect()
-    };
+/// The zones at the two ends of a rule. A rule about zones alone has them as the first.
+fn ends_of(rule: &Rule) -> [Zones; 2] {
+    let alone = |zones| [zones, Zones::default()];
     match &rule.body {
-        Body::Access(access) => runs(&Vec::from_iter(
-            access.from.zones.iter().chain(&access.to.zones),
-        )),
-        Body::Permission(permission) => runs(&[&permission.ends.source, &permission.ends.target]),
-        Body::Kernel(kernel) => runs(&[&kernel.zones]),
-        Body::Transition { parent: zones, .. } | Body::Hosting { zones, .. } => runs(&[zones]),
-        Body::Zone { zone, .. } | Body::Files { zone, .. } => vec![(zone.0, zone.0)],
-        Body::SocketLabel { .. }
-        | Body::Program { .. }
-        | Body::Workload { .. }
-        | Body::Container { .. } => Vec::new(),
+        Body::Access(it) => [&it.from, &it.to].map(|peers| {
+            let outside = peers.has_outside().then_some(ScId::OUTSIDE);
+            (peers.zones.clone().unwrap_or_default()).union(&Zones::from_iter(outside))
+        }),
+        Body::Permission(it) => [it.ends.source.clone(), it.ends.target.clone()],
+        Body::Kernel(it) => alone(it.zones.clone()),
+        Body::Transition { parent: zones, .. } | Body::Hosting { zones, .. } => {
+            alone(zones.clone())
+        }
+        Body::Zone { zone, .. } | Body::Files { zone, .. } | Body::Workload { zone, .. } => {
+            alone(Zones::one(*zone))
+        }
+        Body::SocketLabel { .. } | Body::Program { .. } | Body::Container { .. } => {
+            alone(Zones::default())
+        }
     }
 }
 
-/// The zones of which at least one is an end of each link that differs between two policies.
-fn touched(before: &Policy, after: &Policy) -> Zones {
-    let settings = |policy: &Policy| {
-        (
-            policy.default_allow,
-            policy.general_file_mode(),
-            policy.defaults,
-        )
-    };
-    let closed = |policy: &Policy| -> HashSet<String> {
-        let private = policy.paths().filter(|(.., listed)| listed.role.closes());
-        private
-            .map(|(rule, zone, listed)| format!("{:?}", (rule.condition, zone, &listed.path)))
-            .collect()
-    };
-    // A path that is no longer private may link any two zones.
-    if settings(before) != settings(after) || !closed(before).is_subset(&closed(after)) {
-        return Zones::of(vec![(0, u32::MAX)]);
+/// The rules of one policy that another lacks.
+fn missing<'p>(one: &'p Policy, other: &Policy) -> Vec<&'p Rule> {
+    // Most rules follow the same rule in both policies.
+    let (mut unmatched, mut next) = (Vec::new(), 0);
+    let by_ends = LazyCell::new(|| {
+        let mut by_ends: HashMap<[Zones; 2], Vec<usize>> = HashMap::new();
+        for (index, rule) in other.rules.iter().enumerate() {
+            by_ends.entry(ends_of(rule)).or_default().push(index);
+        }
+        by_ends
+    });
+    for rule in &one.rules {
+        let is_twin = |index: &usize| other.rules.get(*index).is_some_and(|it| is_alike(rule, it));
+        let elsewhere = || by_ends.get(&ends_of(rule))?.iter().copied().find(is_twin);
+        match Some(next).filter(is_twin).or_else(elsewhere) {
+            Some(index) => next = index + 1,
+            None => unmatched.push(rule),
+        }
     }
-    let mut runs = Vec::new();
-    for (one, other) in [(before, after), (after, before)] {
-        let known: HashSet<String> = other.rules.iter().map(content).collect();
-        runs.extend(
-            one.rules
-                .iter()
-                .filter(|rule| !known.contains(&content(rule)))
-                .flat_map(zones_of),
-        );
-        let modes = one
-            .file_modes
-            .iter()
-            .filter(|(zone, mode)| other.file_modes.get(zone) != Some(mode));
-        runs.extend(modes.map(|(zone, _)| (zone.0, zone.0)));
+    unmatched
+}
+
+/// Where a change of a policy can add links.
+#[derive(Default)]
+struct Touched {
+    /// The zones that may have a new link with any zone, as ranges.
+    zones: Vec<(u32, u32)>,
+    /// The lists of zones between which there may be new links.
+    pairs: Vec<[Zones; 2]>,
+}
+
+impl Touched {
+    fn between(before: &Policy, after: &Reach<'_>) -> Self {
+        let (multicast, after) = (after.grants.multicast_zones(), &after.policy.model);
+        let settings = |it: &Policy| (it.default_allow, it.general_file_mode(), it.defaults);
+        let (added, removed) = (missing(after, before), missing(before, after));
+        let opened = Vec::from_iter(removed.iter().flat_map(|rule| match &rule.body {
+            Body::Files { paths, .. } => &paths[..],
+            _ => &[],
+        }));
+        let opened = opened.into_iter().filter(|listed| listed.role.closes());
+        let opened: HashSet<&FilePath> = opened.map(|listed| &listed.path).collect();
+        let mut touched = Self::default();
+        if settings(before) != settings(after) || opened.iter().copied().any(covers_unlisted) {
+            touched.zones.push((0, u32::MAX));
+            return touched;
+        }
+        for (rules, is_added) in [(added, true), (removed, false)] {
+            for rule in rules {
+                touched.add_rule(rule, is_added, &multicast);
+            }
+        }
+        // A path that is no longer private may link any zone that lists a path above or below it.
+        if !opened.is_empty() {
+            let above: HashSet<FilePath> = opened.iter().flat_map(|it| it.ancestors()).collect();
+            let near = after.paths().filter(|(.., listed)| {
+                above.contains(&listed.path)
+                    || listed.path.ancestors().any(|it| opened.contains(&it))
+            });
+            touched.zones.extend(near.map(|(_, it, _)| (it.0, it.0)));
+        }
+        let modes = before.file_modes.keys().chain(after.file_modes.keys());
+        let modes = modes.filter(|zone| before.file_mode_of(**zone) != after.file_mode_of(**zone));
+        touched.zones.extend(modes.map(|zone| (zone.0, zone.0)));
+        // A zone of the long form has no rule of its own.
+        let [old, new] = [before, after].map(|policy| {
+            let contexts = policy.contexts.iter();
+            Zones::of(contexts.map(|it| (it.scid.0, it.last.0)).collect())
+        });
+        touched.zones.extend(new.minus(&old).runs());
+        touched
     }
-    Zones::of(runs)
+
+    /// `multicast` has the zones that may send it and those that may receive it.
+    fn add_rule(&mut self, rule: &Rule, is_added: bool, multicast: &[Zones; 2]) {
+        let [from, to] = ends_of(rule);
+        let is_about_pairs = match &rule.body {
+            Body::Access(it) if it.allow != is_added => return,
+            // The other protocols are checked for each end alone, and some denies without traffic attributes cover them.
+            Body::Access(it) => {
+                let traffic = &it.traffic;
+                traffic.protocols.is_empty()
+                    && traffic.sctp.is_empty()
+                    && (it.allow || !traffic.is_all())
+            }
+            Body::Permission(it) => matches!(it.class, Class::Network | Class::Process),
+            _ => false,
+        };
+        if !is_about_pairs {
+            self.zones.extend(from.runs().iter().chain(to.runs()));
+            return;
+        }
+        let [senders, receivers] = multicast;
+        if to.contains(ScId::OUTSIDE) {
+            self.pairs.push([from.clone(), receivers.clone()]);
+        }
+        if from.contains(ScId::OUTSIDE) {
+            self.pairs.push([senders.clone(), to.clone()]);
+        }
+        self.pairs.push([from, to]);
+    }
+}
+
+/// The operators, arranged for searches.
+struct Operators {
+    each: Vec<Operator>,
+    /// The zones of all of them.
+    all: Zones,
+    /// The index of each vertex's operator.
+    of_vertex: Vec<Option<usize>>,
+}
+
+impl Operators {
+    /// The zones of the operators other than that of a vertex. The accounts of a class are different operators.
+    fn other_than(&self, vertex: Vertex) -> Zones {
+        match self.of_vertex[vertex].map(|index| &self.each[index]) {
+            Some(own) if !own.is_class => self.all.minus(&own.zones),
+            _ => self.all.clone(),
+        }
+    }
+
+    /// Whether both ends of a link have an operator, and if so, whether that is the same one.
+    fn is_internal(&self, [from, to]: [Vertex; 2]) -> Option<bool> {
+        let (from, to) = (self.of_vertex[from]?, self.of_vertex[to]?);
+        Some(from == to && !self.each[from].is_class)
+    }
 }
 
 impl Reach<'_> {
     /// Up to `limit` chains between two operators that have a link which the policy `before` lacks.
     pub fn new_chains(&self, before: &Compiled, limit: usize) -> Vec<Chain> {
-        let operators = self.policy.operators();
-        if operators.len() < 2 && !operators.iter().any(|operator| operator.is_class) {
+        let (graph, operators) = (&self.graph, self.arranged_operators());
+        if operators.each.len() < 2 && !operators.each.iter().any(|it| it.is_class) {
             return Vec::new();
         }
-        let graph = &self.graph;
-        let touched = touched(&before.model, &self.policy.model);
-        let former = Reach::new(before, self.now);
-        let was_linked = |ends: [ScId; 2]| {
-            ends.iter().all(|end| former.graph.vertex(*end).is_some())
-                && former.is_linked(ends[0], ends[1])
+        let touched = Touched::between(&before.model, self);
+        let former = LazyCell::new(|| Reach::new(before, self.now));
+        let was_linked = |[from, to]: [ScId; 2]| {
+            [from, to]
+                .iter()
+                .all(|end| former.graph.vertex(*end).is_some())
+                && former.is_linked(from, to)
         };
-        let acting = (0..graph.zones.len())
-            .filter(|from| graph.class_of(graph.zones[*from]) == graph.zones[*from]);
-        let links = acting.flat_map(|from| {
-            BTreeSet::from_iter(graph.candidates(from))
-                .into_iter()
-                .map(move |to| [from, to])
-        });
-        let new = links.filter(|link| {
-            let ends = link.map(|vertex| graph.zones[vertex]);
-            let [from, to] = ends;
-            let is_second_account = graph.class_of(to) != to;
-            !ends.contains(&ScId::OUTSIDE)
-                && (!is_second_account || graph.class_of(to) == from)
-                && ends
-                    .iter()
-                    .any(|end| touched.contains(graph.class_of(*end)))
+        let zones = Zones::of(touched.zones);
+        let touched_vertices = Vec::from_iter(graph.own_vertices(&zones));
+        // A zone that could write a system path was linked with every zone, which spares a check of each pair.
+        let mut was_open = HashMap::new();
+        let mut is_new = |link: [Vertex; 2]| {
+            let [from, to] = link.map(|vertex| graph.zones[vertex]);
+            let was_open = *was_open.entry(from).or_insert_with(|| {
+                former.graph.vertex(from).is_some() && former.writable_system_path(from).is_some()
+            });
+            !(was_open && former.graph.vertex(to).is_some())
+                && !was_linked([from, to])
                 && self.is_linked(from, to)
-                && !was_linked(ends)
-        });
+        };
         let mut paths = Vec::new();
-        for path in new
-            .take(MAX_NEW_LINKS)
-            .filter_map(|link| self.path_through(link, &operators))
-        {
-            if !paths.contains(&path) {
-                paths.push(path);
+        let mut is_connected = HashMap::new();
+        // The direct links between operators come first.
+        'search: for is_internal in [Some(false), None] {
+            let links = self.links_among(&touched_vertices, &touched.pairs);
+            for link in links.filter(|link| operators.is_internal(*link) == is_internal) {
+                if paths.len() >= limit {
+                    break 'search;
+                }
+                // Many new links begin in a zone that no operator reaches, such as `default`.
+                let mut is_reached = || {
+                    let search = || self.head(operators.all.clone(), link[0], &[], &operators);
+                    *is_connected
+                        .entry(link[0])
+                        .or_insert_with(|| search().is_some())
+                };
+                if is_new(link)
+                    && is_reached()
+                    && let Some(path) = self.path_through(link, &operators)
+                    && !paths.contains(&path)
+                {
+                    paths.push(path);
+                }
             }
         }
         paths.sort_by_key(Vec::len);
-        paths
-            .iter()
-            .take(limit)
-            .map(|path| self.chain(path))
-            .collect()
+        paths.iter().map(|path| self.chain(path)).collect()
+    }
+
+    fn arranged_operators(&self) -> Operators {
+        let each = self.policy.operators();
+        let mut of_vertex = vec![None; self.graph.zones.len()];
+        for (index, operator) in each.iter().enumerate() {
+            let second = (operator.zones.only()).and_then(|it| self.graph.second_account(it));
+            for vertex in self.graph.own_vertices(&operator.zones).chain(second) {
+                of_vertex[vertex] = Some(index);
+            }
+        }
+        let runs = each.iter().flat_map(|operator| operator.zones.runs());
+        Operators {
+            all: Zones::of(runs.copied().collect()),
+            each,
+            of_vertex,
+        }
+    }
+
+    /// The candidates from and to some vertices, and those between some lists of zones. Some may occur twice.
+    fn links_among(
+        &self,
+        vertices: &[Vertex],
+        pairs: &[[Zones; 2]],
+    ) -> impl Iterator<Item = [Vertex; 2]> {
+        let graph = &self.graph;
+        let around = vertices.iter().flat_map(move |&vertex| {
+            let others = graph.predecessors(vertex);
+            let others = others.filter(move |from| vertices.binary_search(from).is_err());
+            let outgoing = graph.candidates(vertex).map(move |to| [vertex, to]);
+            outgoing.chain(others.map(move |from| [from, vertex]))
+        });
+        let named = pairs.iter().flat_map(move |[ones, others]| {
+            graph.own_vertices(ones).flat_map(move |one| {
+                graph.own_vertices(others).flat_map(move |other| {
+                    let second = (one == other).then(|| graph.second_account(graph.zones[one]));
+                    [[one, second.flatten().unwrap_or(other)], [other, one]]
+                })
+            })
+        });
+        named.chain(around).filter(|link| {
+            let [from, to] = link.map(|vertex| graph.zones[vertex]);
+            from != to
+                && ![from, to].contains(&ScId::OUTSIDE)
+                && graph.class_of(from) == from
+                && [to, from].contains(&graph.class_of(to))
+        })
+    }
+
+    /// A shortest chain from one of some operators' zones to a vertex, or the vertex alone if it is in them.
+    fn head(
+        &self,
+        from: Zones,
+        to: Vertex,
+        except: &[Vertex],
+        operators: &Operators,
+    ) -> Option<Vec<Vertex>> {
+        let zone = self.graph.class_of(self.graph.zones[to]);
+        match operators.of_vertex[to] {
+            Some(_) => from.contains(zone).then(|| vec![to]),
+            None => self.between(from, Zones::one(zone), except, operators),
+        }
+    }
+
+    /// The same from a vertex to one of some operators' zones.
+    fn tail(
+        &self,
+        from: Vertex,
+        to: Zones,
+        except: &[Vertex],
+        operators: &Operators,
+    ) -> Option<Vec<Vertex>> {
+        let zone = self.graph.class_of(self.graph.zones[from]);
+        match operators.of_vertex[from] {
+            Some(_) => to.contains(zone).then(|| vec![from]),
+            None => self.between(Zones::one(zone), to, except, operators),
+        }
+    }
+
+    /// A shortest chain that has no operator's zone as a bridge.
+    fn between(
+        &self,
+        from: Zones,
+        to: Zones,
+        except: &[Vertex],
+        operators: &Operators,
+    ) -> Option<Vec<Vertex>> {
+        let except = Zones::from_iter(except.iter().map(|vertex| self.graph.zones[*vertex]));
+        let except = except.union(&operators.all);
+        self.search(&ReachQuestion { from, to, except }).shortest()
     }
 
     /// A short chain from one operator to another that has this link.
-    fn path_through(&self, [from, to]: [Vertex; 2], operators: &[Operator]) -> Option<Vec<Vertex>> {
-        let zone = |vertex: Vertex| self.graph.class_of(self.graph.zones[vertex]);
-        let operator_of = |vertex| {
-            operators
-                .iter()
-                .find(|operator| operator.zones.contains(zone(vertex)))
-        };
-        let others_than = |own: Option<&Operator>| {
-            let others = operators
-                .iter()
-                .filter(|other| other.is_class || Some(*other) != own);
-            Zones::of(
-                others
-                    .flat_map(|other| other.zones.runs())
-                    .copied()
-                    .collect(),
-            )
-        };
-        let all = others_than(None);
-        let find = |from: Zones, to: Zones, except: Vertex| {
-            let except = all.union(&Zones::one(zone(except)));
-            self.search(&ReachQuestion { from, to, except }).shortest()
-        };
-        let tail = match operator_of(to) {
-            Some(operator) if operator_of(from) == Some(operator) && !operator.is_class => {
-                return None;
-            }
-            Some(_) => vec![to],
-            None => find(Zones::one(zone(to)), others_than(operator_of(from)), from)?,
-        };
-        let head = match operator_of(from) {
-            Some(_) => vec![from],
-            None => find(
-                others_than(operator_of(*tail.last()?)),
-                Zones::one(zone(from)),
-                to,
-            )?,
-        };
+    fn path_through(&self, [from, to]: [Vertex; 2], operators: &Operators) -> Option<Vec<Vertex>> {
+        let head = |zones| self.head(zones, from, &[to], operators);
+        let tail = |zones| self.tail(to, zones, &[from], operators);
+        let nearest = tail(operators.other_than(from))?;
+        if let Some(head) = head(operators.other_than(*nearest.last()?)) {
+            return Some([head, nearest].concat());
+        }
+        // At most the operator of the nearest end reaches the link, so the chain must end at another.
+        let head = head(operators.all.clone())?;
+        let tail = tail(operators.other_than(*head.first()?))?;
         Some([head, tail].concat())
     }
 }

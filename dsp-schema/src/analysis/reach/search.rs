@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Finds shortest chains. The engine is asked only about the links that could lie on one.
+//!
+//! A search takes every candidate for a link until the engine has refuted it. It measures the distances to the ends, and
+//! checks the shortest paths. If each of them has a refuted link, it measures again, and the shortest path is then longer.
 
 use super::graph::Vertex;
 use super::{Chain, Reach, ReachQuestion};
@@ -11,12 +14,11 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 pub(super) struct Search<'r, 'p> {
     reach: &'r Reach<'p>,
     starts: BTreeSet<Vertex>,
-    /// For each vertex, at least how many links lie between it and an end; 0 for an end, and `None` if no chain leads there.
-    distances: Vec<Option<usize>>,
+    ends: Vec<Vertex>,
     /// The vertices that a chain must not pass through.
     closed: Vec<bool>,
-    /// The direct links that have been listed.
-    listed: HashSet<(Vertex, Vertex)>,
+    /// The candidates that are no links, and the direct links that have been listed.
+    excluded: HashSet<(Vertex, Vertex)>,
 }
 
 impl<'p> Reach<'p> {
@@ -29,7 +31,7 @@ impl<'p> Reach<'p> {
             && let Some(path) = search.shortest()
         {
             match path[..] {
-                [from, to] => _ = search.listed.insert((from, to)),
+                [from, to] => _ = search.excluded.insert((from, to)),
                 _ => path[1..path.len() - 1]
                     .iter()
                     .for_each(|bridge| search.closed[*bridge] = true),
@@ -58,83 +60,98 @@ impl<'p> Reach<'p> {
             }
         });
         let ends = Vec::from_iter(ends);
-        // Neither the second account of a class nor `outside` is a bridge.
-        let mut closed = Vec::from_iter(
-            graph
-                .zones
-                .iter()
-                .map(|zone| graph.class_of(*zone) != *zone),
-        );
-        for vertex in graph.vertices(&question.except.union(&Zones::one(ScId::OUTSIDE))) {
+        // Neither the second account of a class nor `outside` is a bridge. Excepting an account leaves the others.
+        let mut closed = Vec::from_iter(graph.zones.iter().map(|it| graph.class_of(*it) != *it));
+        for vertex in graph.own_vertices(&question.except.union(&Zones::one(ScId::OUTSIDE))) {
             closed[vertex] = true;
-        }
-        let mut distances = vec![graph.is_dense.then_some(1); graph.zones.len()];
-        ends.iter().for_each(|end| distances[*end] = Some(0));
-        let mut waiting = VecDeque::from_iter(ends.into_iter().map(|end| (end, 0)));
-        while let Some((vertex, distance)) = waiting.pop_front() {
-            for &earlier in &graph.before[vertex] {
-                if distances[earlier].is_none() {
-                    distances[earlier] = Some(distance + 1);
-                    waiting.extend((!closed[earlier]).then_some((earlier, distance + 1)));
-                }
-            }
         }
         Search {
             reach: self,
             starts,
-            distances,
+            ends,
             closed,
-            listed: HashSet::new(),
+            excluded: HashSet::new(),
         }
     }
 }
 
 impl Search<'_, '_> {
     /// The vertices of a shortest chain that is still open.
-    pub(super) fn shortest(&self) -> Option<Vec<Vertex>> {
-        let mut bound = 1;
+    pub(super) fn shortest(&mut self) -> Option<Vec<Vertex>> {
         loop {
-            match self.within(bound) {
-                Ok(path) => return Some(path),
-                Err(next) => bound = next?,
+            let mut distances = self.distances();
+            let mut nearest = Vec::from_iter(self.starts.iter().copied());
+            nearest.retain(|start| distances[*start].is_some());
+            if nearest.is_empty() {
+                return None;
+            }
+            let mut paths = nearest.into_iter();
+            if let Some(path) = paths.find_map(|start| self.descend(start, &mut distances)) {
+                return Some(path);
             }
         }
     }
 
-    /// Searches breadth first for a chain of at most `bound` links. The error is the next bound that is worth a try.
-    fn within(&self, bound: usize) -> Result<Vec<Vertex>, Option<usize>> {
+    /// For each vertex, how many candidates lie between it and an end. It goes no further than to the nearest starts.
+    fn distances(&self) -> Vec<Option<usize>> {
         let graph = &self.reach.graph;
-        let mut parents: Vec<Option<Vertex>> = vec![None; graph.zones.len()];
-        self.starts
-            .iter()
-            .for_each(|start| parents[*start] = Some(*start));
-        let mut waiting = VecDeque::from_iter(self.starts.iter().map(|start| (*start, 0)));
-        let mut next_bound = None;
-        while let Some((from, depth)) = waiting.pop_front() {
-            for to in graph.candidates(from) {
-                let Some(distance) = self.distances[to].filter(|_| parents[to].is_none()) else {
-                    continue;
-                };
-                let length = depth + 1 + distance;
-                if (distance > 0 && self.closed[to])
-                    || (depth == 0 && self.listed.contains(&(from, to)))
-                {
-                    continue;
-                }
-                if length > bound {
-                    next_bound = Some(length.min(next_bound.unwrap_or(length)));
-                } else if self.reach.is_linked(graph.zones[from], graph.zones[to]) {
-                    parents[to] = Some(from);
-                    if distance == 0 {
-                        let path = std::iter::successors(Some(to), |at| {
-                            parents[*at].filter(|parent| parent != at)
-                        });
-                        return Ok(Vec::from_iter(path).into_iter().rev().collect());
+        let mut distances = vec![None; graph.zones.len()];
+        self.ends.iter().for_each(|end| distances[*end] = Some(0));
+        let mut waiting = VecDeque::from_iter(self.ends.iter().map(|end| (*end, 0)));
+        // For each side that has been visited, its vertices that have no distance yet.
+        let mut remaining: Vec<Option<Vec<Vertex>>> = vec![None; graph.sides.len()];
+        let mut length = usize::MAX;
+        while let Some((to, distance)) = waiting.pop_front()
+            && distance < length
+        {
+            for &side in &graph.before[to] {
+                let vertices = remaining[side].get_or_insert_with(|| graph.sides[side].clone());
+                vertices.retain(|&from| {
+                    if distances[from].is_some() {
+                        return false;
                     }
-                    waiting.push_back((to, depth + 1));
+                    if self.excluded.contains(&(from, to)) {
+                        return true;
+                    }
+                    if self.starts.contains(&from) {
+                        length = distance + 1;
+                    } else if self.closed[from] {
+                        return false;
+                    }
+                    distances[from] = Some(distance + 1);
+                    waiting.push_back((from, distance + 1));
+                    false
+                });
+            }
+        }
+        distances
+    }
+
+    /// Follows links on which the distance falls. A vertex from which none leads to an end loses its distance.
+    fn descend(&mut self, start: Vertex, distances: &mut [Option<usize>]) -> Option<Vec<Vertex>> {
+        let (reach, graph) = (self.reach, &self.reach.graph);
+        let mut path = vec![(start, graph.candidates(start))];
+        while let Some((from, candidates)) = path.last_mut() {
+            let from = *from;
+            let Some(distance) = distances[from]?.checked_sub(1) else {
+                return Some(path.into_iter().map(|(vertex, _)| vertex).collect());
+            };
+            let next = candidates.find(|&to| {
+                if distances[to] != Some(distance) || self.excluded.contains(&(from, to)) {
+                    return false;
+                }
+                let is_linked = reach.is_linked(graph.zones[from], graph.zones[to]);
+                self.excluded.extend((!is_linked).then_some((from, to)));
+                is_linked
+            });
+            match next {
+                Some(to) => path.push((to, graph.candidates(to))),
+                None => {
+                    distances[from] = None;
+                    path.pop();
                 }
             }
         }
-        Err(next_bound)
+        None
     }
 }

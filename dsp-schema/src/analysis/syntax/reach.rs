@@ -2,7 +2,7 @@
 //! Parses `SUBJECT reach OBJECT [except ZONE...]`.
 
 use super::super::{Compiled, ReachQuestion};
-use crate::diagnostics::Problem;
+use crate::diagnostics::{Problem, nearest, shown};
 use crate::parse::{Reader, Value};
 use crate::policy::Zones;
 use std::ops::Range;
@@ -27,7 +27,7 @@ impl Reader<'_> {
                 return self.none(
                     Problem::new(
                         "bad-question",
-                        "the question about reach is incomplete",
+                        "the question about reach is malformed",
                         FORM,
                     ),
                     place,
@@ -43,15 +43,15 @@ impl Reader<'_> {
             question.except = question.except.union(&self.reach_zones(policy, bridge)?);
         }
         // A class stands for two different accounts.
-        let is_of_accounts = question
-            .to
-            .first()
-            .is_some_and(|zone| policy.is_of_accounts(zone));
-        if question.from.covers(&question.to) && !(is_of_accounts && question.from.count() > 1) {
+        let common = question.from.intersection(&question.to);
+        let is_one_zone = question.from.only().is_some() && question.from == question.to;
+        let mut common = common.iter();
+        if let Some(zone) = common.find(|zone| is_one_zone || !policy.is_of_accounts(*zone)) {
+            let zone = policy.names.spell_context(zone.0);
             let problem = Problem::new(
                 "same-zones",
-                "the chain would end in a zone in which it begins",
-                "name two different zones or groups",
+                format!("{zone} is at both ends of the question"),
+                "name two zones or groups that have no zone in common",
             );
             return self.none(problem, words[2].span.clone());
         }
@@ -60,8 +60,14 @@ impl Reader<'_> {
 
     fn reach_zones(&mut self, policy: &Compiled, word: &Value) -> Option<Zones> {
         policy.reach_zones(&word.text).or_else(|| {
-            let message = format!("the policy has no zone, group or account {:?}", word.text);
-            let help = "name one that the policy declares, `default` or `outside`";
+            let name = shown(&word.text);
+            let message = format!("the policy has no zone, group or account {name:?}");
+            let zones = policy.names.contexts().map(|(_, name)| name);
+            let known = zones.chain(policy.names.group_names());
+            let help = match nearest(&word.text, known.chain(["default", "outside"])) {
+                Some(known) => format!("did you mean {known}?"),
+                None => "name one that the policy declares, `default` or `outside`".to_owned(),
+            };
             self.none(
                 Problem::new("unknown-name", message, help),
                 word.span.clone(),
