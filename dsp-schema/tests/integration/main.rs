@@ -23,6 +23,7 @@ mod permissive_zones;
 mod programs;
 mod properties;
 mod protocols;
+mod reach;
 mod sctp;
 mod sets;
 mod short_form;

@@ -2,7 +2,7 @@
 //! The links through files that one zone writes and another reads or runs.
 
 use super::super::compiled::Compiled;
-use super::super::files::{FileAnalysis, FileOwner, FileQuestion};
+use super::super::files::{FileAnalysis, FileCause, FileOwner, FileQuestion};
 use super::super::question::When;
 use super::graph::{Products, declared};
 use super::links::way;
@@ -164,7 +164,9 @@ impl Reach<'_> {
         let mut cases = cases.iter();
         let case =
             cases.find(|it| it.finding.outcome.is_allowed() && self.is_current(&it.space))?;
-        Some(case.finding.rule)
+        // Another zone's staged private path is named too, but grants nothing.
+        let is_listed = case.finding.cause == FileCause::Listed;
+        Some(if is_listed { case.finding.rule } else { 0 })
     }
 
     /// The rules by which one zone can write, and another can read, the same file at a path.

@@ -43,7 +43,7 @@ impl Products {
 pub(super) struct Grants {
     /// The labels of the binaries by which one zone may enter another.
     pub(super) binaries: HashMap<(ScId, ScId), Vec<ScId>>,
-    /// The zones that have a grant of each other IP protocol.
+    /// The zones that have a grant of each other IP protocol. `default` needs none.
     pub(super) protocols: BTreeMap<u8, BTreeSet<ScId>>,
     /// The zones that have a grant of sockets whose traffic is not checked.
     pub(super) unchecked: BTreeSet<ScId>,
@@ -168,7 +168,7 @@ impl Grants {
             for protocol in &access.traffic.protocols {
                 let ends = access.from.zones.iter().chain(&access.to.zones);
                 let zones = self.protocols.entry(*protocol).or_default();
-                zones.extend(ends.flat_map(Zones::iter));
+                zones.extend(ends.flat_map(Zones::iter).filter(|it| *it != ScId::DEFAULT));
             }
         }
         for zones in self.protocols.values() {
