@@ -86,6 +86,11 @@ impl ChainReport {
         self.zones.join(" -> ")
     }
 
+    /// The zones between its ends.
+    fn bridges(&self) -> impl Iterator<Item = &str> {
+        self.steps.iter().skip(1).map(|step| step.from.as_str())
+    }
+
     /// Writes the steps, each way on a line of its own.
     pub fn write_steps(&self, out: &mut dyn Write) -> io::Result<()> {
         for step in &self.steps {
@@ -186,19 +191,25 @@ impl Report for Reached {
         } = self;
         let apart = match self.except.as_slice() {
             [] => String::new(),
-            bridges => format!(", apart from those through {}", bridges.join(", ")),
+            bridges => format!(", apart from any through {}", bridges.join(", ")),
         };
-        match self.chains.len() {
-            0 => writeln!(out, "{policy}: no chain leads from {from} to {to}{apart}"),
-            count if self.more => writeln!(
-                out,
-                "{policy}: more than {count} chains lead from {from} to {to}; raise --limit"
-            ),
-            _ => writeln!(
-                out,
-                "{policy}: every other chain from {from} to {to} passes through one of these bridges{apart}"
-            ),
-        }
+        let chains = match self.chains.len() {
+            0 => "no chain leads".to_owned(),
+            1 => "1 chain leads".to_owned(),
+            count => format!("{count} chains lead"),
+        };
+        let bridges = Vec::from_iter(self.chains.iter().flat_map(ChainReport::bridges));
+        let rest = match bridges.as_slice() {
+            _ if self.more => "; raise --limit for more".to_owned(),
+            [] => String::new(),
+            [bridge] => format!("; any other passes through {bridge} too"),
+            _ => format!("; any other passes through one of {}", bridges.join(", ")),
+        };
+        let at_least = if self.more { "more than " } else { "" };
+        writeln!(
+            out,
+            "{policy}: {at_least}{chains} from {from} to {to}{apart}{rest}"
+        )
     }
 }
 
@@ -212,6 +223,9 @@ pub fn reach(arguments: &PolicyReach, profile: &Path, output: &Output) -> Result
         arguments.limit,
     )?;
     output.report(&reached)?;
+    if reached.chains.is_empty() && reached.from != "outside" && reached.to != "outside" {
+        output.note("chains that leave the cluster and return are not followed; ask about `outside` for those");
+    }
     note_mode(&asked, output);
     Ok(if reached.chains.is_empty() {
         Exit::Failed
@@ -222,7 +236,8 @@ pub fn reach(arguments: &PolicyReach, profile: &Path, output: &Output) -> Result
 
 /// The chains between operators that have a link which the former policy lacks.
 pub fn new_chains(before: &NamedPolicy, after: &NamedPolicy) -> Vec<ChainReport> {
-    if after.policy.operators().is_empty() {
+    let operators = after.policy.operators();
+    if operators.len() < 2 && !operators.iter().any(|operator| operator.is_class) {
         return Vec::new();
     }
     let chains = Reach::new(&after.policy, now()).new_chains(&before.policy, LIMIT);
