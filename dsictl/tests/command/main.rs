@@ -41,6 +41,7 @@ mod pools;
 mod program;
 mod protocols;
 mod queries;
+mod reach;
 mod release;
 mod released;
 mod retry;
