@@ -14,6 +14,7 @@ mod netlink;
 mod outside;
 mod packet;
 mod policy;
+mod quarantine;
 mod release;
 mod seal;
 mod services;

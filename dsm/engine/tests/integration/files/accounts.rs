@@ -20,7 +20,7 @@ const ZONES: &str = r#"<zone name="web" ScID="10"><workload unit="web.service"/>
 const NODE: SnId = SnId::from_u16(1);
 
 /// An existing file with this owner.
-struct Owned(u32);
+pub(super) struct Owned(pub(super) u32);
 
 impl Object for Owned {
     fn is_implied(&self) -> bool {

@@ -13,6 +13,7 @@ mod mounts;
 mod open;
 mod operations;
 mod paths;
+mod quarantine;
 mod strict;
 
 use dsi_engine::files::{records, Access, Location, NewFile, Places, Record, Request, Tree};
@@ -50,7 +51,7 @@ fn zone(zone: ScId, attributes: &str, rules: &str) -> String {
     )
 }
 
-fn compile(attributes: &str, zones: &str) -> Vec<u8> {
+pub(crate) fn compile(attributes: &str, zones: &str) -> Vec<u8> {
     let text = format!("<DSP xmlns=\"urn:dsi:dsp:1\" {attributes}>\n{zones}</DSP>");
     let document =
         Policy::parse("files.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"));
