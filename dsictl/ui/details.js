@@ -3,6 +3,7 @@
 
 import { query } from "./api.js";
 import { OUTSIDE, badge, button, byId, counted, h, isDenial, number, ports, sentence, service, text, time, update } from "./dom.js";
+import { focus, select } from "./place.js";
 
 const MAX_EDGES = 50;
 const VERDICTS = {
@@ -21,9 +22,9 @@ let view = {};
 let loaded = {};
 let pending = new AbortController();
 
-/** `next` has `selection`, `seconds`, `edges`, `names`, `activeVersion`, and the callbacks `select` and `focus`. */
+/** `next` has `selection`, `seconds`, `edges`, `names`, `activeVersion` and `deniedOnly`. */
 export async function show(next) {
-  const isSame = next.selection === view.selection && next.seconds === view.seconds;
+  const isSame = JSON.stringify(next.selection) === JSON.stringify(view.selection) && next.seconds === view.seconds;
   view = next;
   if (isSame && loaded.busy) return;
   if (!isSame) {
@@ -32,7 +33,7 @@ export async function show(next) {
     loaded = {};
     byId("details").scrollTop = 0;
   }
-  render(isSame);
+  render();
   if (!view.selection) return;
 
   const { zone, source, target, verdict } = view.selection;
@@ -47,34 +48,34 @@ export async function show(next) {
       mine.open = keyOf(flows.find((flow) => flow.verdict === verdict) ?? flows[0]);
     }
     mine.problem = null;
-    render(isSame);
-    await explain(mine, signal, isSame);
+    render();
+    await explain(mine, signal);
     if (!noSocket) mine.events = await query({ events: filter }, signal);
   } catch (problem) {
     mine.problem = problem.message;
   }
   mine.busy = false;
-  render(true);
+  render();
 }
 
-async function explain(mine, signal, periodic) {
+async function explain(mine, signal) {
   const { open } = mine;
   const flow = mine.found.flows.find((it) => keyOf(it) === open);
   if (!flow) return;
   const answer = await query({ explain: flow }, signal).catch((problem) => ({ problem: problem.message }));
   if (mine.open === open) mine.explanation = answer;
-  render(periodic);
+  render();
 }
 
 function toggle(key) {
   loaded.open = loaded.open === key ? null : key;
   loaded.explanation = null;
-  render(false);
-  explain(loaded, pending.signal, false);
+  render();
+  explain(loaded, pending.signal);
 }
 
-function render(periodic) {
-  update(byId("details"), view.selection ? details() : summary(), periodic);
+function render() {
+  update(byId("details"), view.selection ? details() : summary());
 }
 
 const arrow = ({ source, target }) => `${view.names.zone(source)} → ${view.names.zone(target)}`;
@@ -85,13 +86,13 @@ function summary() {
   const section = (title, edges, most) => edges.length > 0 && [
     h("h3", title),
     edges.sort((a, b) => b.count - a.count).slice(0, most).map((edge) =>
-      row(() => view.select(edge), arrow(edge), edge, ports(edge), counted(edge.count, "flow"))),
+      row(() => select(edge), arrow(edge), edge, ports(edge), counted(edge.count, "flow"))),
     edges.length > most && h("small", `and ${number(edges.length - most)} more`),
   ];
   return [
     h("h2", "Flows"),
     h("p.muted", "Select a zone or an edge for details."),
-    h("div.totals", figure("allowed", "allowed"), figure("denied", "denied"),
+    h("div.totals", !view.deniedOnly && figure("allowed", "allowed"), figure("denied", "denied"),
       total("would-deny") > 0 && figure("would-deny", "would be denied")),
     section("Denied", view.edges.filter(isDenial), MAX_EDGES),
     section("Busiest", view.edges.filter((edge) => edge.verdict === "allowed"), 8),
@@ -103,13 +104,15 @@ function details() {
   const { found, events, problem } = loaded;
   const isZone = "zone" in selection;
   const zones = isZone ? [selection.zone] : [...new Set([selection.source, selection.target])];
-  const close = button("button", () => view.select(null), "✕");
+  const held = isZone && names.quarantine(selection.zone);
+  const close = button("button", () => select(null), "✕");
   close.ariaLabel = "Close";
   return [
     h("div.title", h("h2", isZone ? names.zone(selection.zone) : arrow(selection)), close),
-    isZone && ![OUTSIDE, null].includes(selection.zone) && h("p.muted", `Zone with ScID ${selection.zone}`),
+    isZone && ![OUTSIDE, null].includes(selection.zone) && h("p.muted", `Zone with ScID ${selection.zone % 2 ** 32}`),
+    held && h("p.notice.bad", `In quarantine on ${held.nodes.join(", ") || "all nodes"} since `, time(held.since), `, by ${held.by}.`, text(held.reason)),
     isZone && names.fileMode(selection.zone) && h("p.muted", `Access to files: ${names.fileMode(selection.zone)}`),
-    h("div.actions", zones.map((zone) => button("button", () => view.focus(zone), `Focus on ${names.zone(zone)}`))),
+    h("div.actions", zones.map((zone) => button("button", () => focus({ zone }), `Focus on ${names.zone(zone)}`))),
     problem && h("p.notice.bad", sentence(problem)),
     h("h3", "Flows"),
     !found && !problem && h("p.muted", "Loading…"),
@@ -130,6 +133,7 @@ function flowRow(flow, namesZones) {
     `${place(flow.source, flow.source_node)} → ${place(flow.target, flow.target_node)}${version}`,
     [flow.count ? counted(flow.count, "flow") : "still active", " · ", time(flow.last)]);
   element.ariaExpanded = loaded.open === key;
+  element.dataset.key = key;
   return [element, loaded.open === key && h("div.explanation", explanation(flow, loaded.explanation))];
 }
 
@@ -152,7 +156,7 @@ function explanation(flow, answer) {
     (remark ?? unavailable) && h("p.muted", sentence(remark ?? unavailable)),
     flow.target !== null && [
       h("h3", "Deciding rule"),
-      rule && [h("p", `Policy ${flow.policy_version}, ${rule.file ? `${rule.file}, ` : ""}line ${rule.line}`), h("pre.text", rule.text)],
+      rule && [h("p", [`Policy ${flow.policy_version}`, rule.file, rule.line && `line ${rule.line}`].filter(Boolean).join(", ")), h("pre.text", rule.text)],
       !rule && h("p", flow.rule ? `Rule ${flow.rule} of policy ${flow.policy_version}.` : `None in policy ${flow.policy_version}.`),
     ],
     typeof allowedNow === "boolean" && (isOlder || allowedNow === isDenial(flow)) && [
@@ -172,11 +176,11 @@ function explanation(flow, answer) {
 function eventRow(event) {
   const end = (label, process) => process && text([
     `${label} ${process.comm} (PID ${process.pid})`, process.container,
-    process.program, process.unit, process.user && `user ${process.user}`,
+    process.program || "program not recorded", process.unit, process.user && `user ${process.user}`,
   ].filter(Boolean).join(" · "));
   const zones = event.target === null ? view.names.zone(event.source) : arrow(event);
   return h("div.event",
-    text(`${zones} · ${event.access} ${event.path}`.trimEnd()),
-    h("small", end("From", event.source_process), end("To", event.target_process)),
+    h("div.title", text(`${zones} · ${event.access} ${event.path}`.trimEnd()), badge(...VERDICTS[event.verdict])),
+    h("small", end("From", event.source_process) || "The sending program was not recorded.", end("To", event.target_process)),
     h("small", time(event.time), " · ", h("code", `dsictl explain ${event.id}`)));
 }

@@ -22,21 +22,35 @@ export function button(selector, onClick, ...children) {
   return element;
 }
 
-/**
- * Replaces an element's content if it has changed, and keeps the scroll position and the keyboard focus.
- * A periodic refresh leaves the element alone while the user has selected text in it.
- */
-export function update(element, children, periodic = false) {
-  const fresh = h("div", children).childNodes;
-  const old = element.childNodes;
-  if (fresh.length === old.length && [...fresh].every((node, at) => node.isEqualNode(old[at]))) return;
-  const selection = getSelection();
-  if (periodic && !selection.isCollapsed && element.contains(selection.anchorNode)) return;
-  const { scrollTop } = element;
+/** Replaces an element's content. What has not changed stays, and so do selected text, focus and the scroll position. */
+export function update(element, children) {
   const focused = [...element.querySelectorAll("button")].indexOf(document.activeElement);
-  element.replaceChildren(...fresh);
+  patch(element, h("div", children));
   element.querySelectorAll("button")[focused]?.focus({ preventScroll: true });
-  element.scrollTop = scrollTop;
+}
+
+function patch(parent, model) {
+  const [old, fresh] = [[...parent.childNodes], [...model.childNodes]];
+  fresh.forEach((node, at) => {
+    if (!old[at]) parent.append(node);
+    else if (node.isEqualNode(old[at])) return;
+    // A button's listener belongs to its content.
+    else if (node.hasChildNodes() && node.nodeName !== "BUTTON" && node.cloneNode().isEqualNode(old[at].cloneNode())) patch(old[at], node);
+    else old[at].replaceWith(node);
+  });
+  for (const node of old.slice(fresh.length)) node.remove();
+}
+
+/** A table. `columns` maps each heading to the function that makes its cell. */
+export function table(rows, columns) {
+  const cell = (row, [heading, make]) => {
+    const element = h("td", h("div", make(row)));
+    element.dataset.heading = heading;
+    return element;
+  };
+  return rows?.length > 0 && h("table",
+    h("thead", h("tr", Object.keys(columns).map((heading) => h("th", heading)))),
+    h("tbody", rows.map((row) => h("tr", Object.entries(columns).map((column) => cell(row, column))))));
 }
 
 /** Text that a node, a process or an administrator chose. */
@@ -47,11 +61,12 @@ export const counted = (value, noun) => `${number(value)} ${noun}${value === 1 ?
 export const sentence = (string) => string[0].toUpperCase() + string.slice(1) + (string.endsWith(".") ? "" : ".");
 export const service = (protocol, port) => (port ? `${protocol}/${port}` : protocol);
 
-/** The local time, with the date unless it is today. Takes milliseconds or RFC 3339. */
+/** The local time and its zone, with the date unless it is today. Takes milliseconds or RFC 3339. */
 export function time(moment) {
   const date = new Date(moment);
   if (!(date.getTime() > 0)) return "–";
-  const [day, clock] = date.toLocaleString("sv").split(" ");
+  const day = date.toLocaleDateString("sv");
+  const clock = date.toLocaleTimeString("en-GB", { timeZoneName: "short" });
   return h("time", date.toDateString() === new Date().toDateString() ? clock : `${day} ${clock}`);
 }
 
@@ -63,22 +78,3 @@ export function ports(edge, most = edge.ports.length) {
 }
 
 export const isDenial = ({ verdict }) => verdict === "denied" || verdict === "would-deny";
-
-/** Resolves ScIDs and SnIDs with an overview. A target of null stands for the ports without a socket. */
-export function namesOf(overview) {
-  const zones = new Map([
-    [0, "kernel"], [1, "management"], [2, "default"], [OUTSIDE, "outside"], [null, "no socket"],
-    ...(overview.zones ?? []),
-  ]);
-  const nodes = new Map(overview.nodes.map((node) => [node.snid, node.name]));
-  const fileModes = new Map(overview.file_modes ?? []);
-  const rangeOf = (scid) => overview.accounts?.find((range) => scid >= range.scid && scid < range.scid + range.count);
-  return {
-    fileMode: (scid) => fileModes.get(rangeOf(scid)?.class ?? scid),
-    zone(scid) {
-      const range = rangeOf(scid);
-      return range ? `${zones.get(range.class)}/${range.user + scid - range.scid}` : zones.get(scid) ?? `ScID ${scid}`;
-    },
-    node: (snid) => nodes.get(snid) ?? `SnID ${snid}`,
-  };
-}

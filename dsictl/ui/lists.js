@@ -1,21 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-// The lists of nodes, alarms and policy versions.
+// The lists of nodes and quarantines, and the counts in the header.
 
-import { badge, byId, h, number, text, time, update } from "./dom.js";
+import { isOpen } from "./alarms.js";
+import { badge, button, byId, h, number, table, text, time, update } from "./dom.js";
+import { go } from "./place.js";
 
-const SEVERITIES = [["plain", "Unknown"], ["plain", "Low"], ["warning", "Medium"], ["bad", "High"], ["bad", "Critical"]];
-
-/** `columns` maps each heading to the function that makes its cell. `rows` is null if they could not be fetched. */
-function list(view, title, hint, rows, columns) {
-  const cells = Object.values(columns);
-  update(byId(`view-${view}`), [
-    h("h2", title),
-    h("p.muted", rows ? hint : "Not available."),
-    rows?.length > 0 && h("table",
-      h("thead", h("tr", Object.keys(columns).map((heading) => h("th", heading)))),
-      h("tbody", rows.map((row) => h("tr", cells.map((cell) => h("td", cell(row))))))),
-  ], true);
-}
+/** How many zones in quarantine the notice names. */
+const NAMED = 3;
 
 function count(view, label, isBad) {
   const element = byId(`${view}-count`);
@@ -29,10 +20,29 @@ function nodeState(node) {
   return node.lags ? badge("warning", "Other policy") : badge("good", "Connected");
 }
 
-export function showLists({ nodes, alarms, policies, policy_version: active }, names) {
+function quarantineNotice(quarantines) {
+  const more = quarantines.length > NAMED ? ` and ${number(quarantines.length - NAMED)} more` : "";
+  const zones = quarantines.slice(0, NAMED).map((held) => held.zone).join(", ");
+  return h("p.notice.bad", `In quarantine: ${zones}${more}. `, button("link", () => go({ view: "nodes" }), "Details"));
+}
+
+export function showLists({ nodes, alarms, quarantines }) {
   const connected = nodes.filter((node) => node.connected).length;
   count("nodes", connected < nodes.length ? `${connected}/${nodes.length}` : nodes.length, connected < nodes.length);
-  list("nodes", "Nodes", `${number(connected)} of ${number(nodes.length)} connected.`, nodes, {
+  count("alarms", alarms?.filter(isOpen).length || "", true);
+  update(byId("quarantines"), quarantines.length > 0 && quarantineNotice(quarantines));
+  const held = quarantines.length > 0 && [
+    h("h2", "Zones in quarantine"),
+    h("p.muted", "A security officer ends a quarantine with ", h("code", "dsictl zone restore ZONE"), "."),
+    table(quarantines, {
+      Zone: (entry) => entry.zone,
+      Nodes: (entry) => [entry.nodes.join(", ") || "All", entry.unconfirmed > 0 && h("small", `not confirmed by ${number(entry.unconfirmed)}`)],
+      Since: (entry) => time(entry.since),
+      By: (entry) => text(entry.by),
+      Reason: (entry) => text(entry.reason),
+    }),
+  ];
+  update(byId("view-nodes"), [held, h("h2", "Nodes"), h("p.muted", `${number(connected)} of ${number(nodes.length)} connected.`), table(nodes, {
     Node: (node) => [node.name, h("small", `SnID ${node.snid}`)],
     State: nodeState,
     Policy: (node) => [node.policy_version || "–", h("small", text(node.mode))],
@@ -42,34 +52,5 @@ export function showLists({ nodes, alarms, policies, policy_version: active }, n
     "Last seen": (node) => time(node.last_seen),
     Problems: ({ quarantine, certificate_fault: certificate, last_error: error }) =>
       [quarantine && `Quarantined by ${quarantine.by}. ${quarantine.reason}`, certificate, error].map(text),
-  });
-
-  const isOpen = (alarm) => !alarm.acknowledged_by;
-  const open = alarms?.filter(isOpen).length ?? 0;
-  count("alarms", open || "", true);
-  alarms?.sort((a, b) => isOpen(b) - isOpen(a) || b.severity - a.severity || b.last - a.last);
-  list("alarms", "Alarms", open ? [`${number(open)} open. Acknowledge them with `, h("code", "dsictl alarms"), "."] : "None is open.", alarms, {
-    Severity: (alarm) => badge(...(SEVERITIES[alarm.severity] ?? SEVERITIES[0])),
-    Alarm: (alarm) => [
-      text(alarm.summary),
-      h("small", text([alarm.kind, alarm.id, alarm.submitted_by && `from ${alarm.submitted_by}`].filter(Boolean).join(" · "))),
-    ],
-    Subject: ({ scid, snid, address, authenticated }) => [
-      text([scid && names.zone(scid), snid && names.node(snid), address].filter(Boolean).join(", ")),
-      !authenticated && h("small", "not authenticated"),
-    ],
-    Count: (alarm) => number(alarm.count),
-    Last: (alarm) => time(alarm.last),
-    State: (alarm) => (isOpen(alarm) ? "Open" : [`Acknowledged by ${alarm.acknowledged_by}`, h("small", text(alarm.comment))]),
-  });
-
-  list("policies", "Policy history", policies?.length ? "The stored versions, newest first." : "No policy has been applied.", policies, {
-    Version: (policy) => [policy.version, " ", policy.version === active && badge("good", "Active"), h("small", text(policy.version_label))],
-    Mode: (policy) => policy.mode,
-    Rules: (policy) => number(policy.rules),
-    Applied: (policy) => time(policy.applied),
-    By: (policy) => text(policy.applied_by),
-    State: (policy) => policy.state,
-    Comment: (policy) => text(policy.comment),
-  });
+  })]);
 }

@@ -35,6 +35,7 @@ export function restyle() {
     "node.external": { "background-color": css("page"), "border-style": "dashed", color: css("muted") },
     "node.idle": { color: css("muted"), "border-color": css("border") },
     "node.denied": { "border-color": css("denied"), "border-width": 1.5, "background-color": css("denied-soft") },
+    "node.quarantined": { "border-color": css("denied"), "border-style": "double", "border-width": 4, color: css("denied") },
     edge: {
       ...line("allowed"), color: css("muted"), width: "data(width)", label: "data(label)", "overlay-opacity": 0,
       "curve-style": "unbundled-bezier", "control-point-distances": "data(bend)", "control-point-weights": 0.5,
@@ -93,7 +94,7 @@ export function draw(edges, idleZones, names, afresh) {
   const scids = new Map(idleZones.map((scid) => [sourceId(scid), scid]));
   for (const { source, target } of edges) scids.set(sourceId(source), source).set(targetId(target), target);
   const dense = scids.size > DENSE;
-  const byBoxId = new Map([...scids].map(([id, scid]) => [id, makeBox(id, scid, names.zone(scid), dense)]));
+  const byBoxId = new Map([...scids].map(([id, scid]) => [id, makeBox(id, scid, (names.quarantine(scid) ? "⊘ " : "") + names.zone(scid), dense)]));
   const boxes = [...byBoxId.values()].sort((a, b) => a.name.localeCompare(b.name));
   const links = edges.map((edge) => ({
     edge,
@@ -122,7 +123,10 @@ export function draw(edges, idleZones, names, afresh) {
     ...boxes.map((box) => ({
       data: { ...box },
       position: { x: box.x, y: box.y },
-      classes: classes({ external: box.scid === OUTSIDE || box.scid === null, denied: denied.has(box), idle: idle.has(box.scid) }),
+      classes: classes({
+        external: box.scid === OUTSIDE || box.scid === null, denied: denied.has(box), idle: idle.has(box.scid),
+        quarantined: names.quarantine(box.scid),
+      }),
     })),
     ...links.map(({ edge, source, target, bend }) => ({
       data: {
@@ -177,11 +181,12 @@ export function highlight(selection, search) {
   });
 }
 
-/** Pans to a zone if it is out of sight. */
+/** Pans to a zone if it is out of sight. Returns whether it is on the map. */
 export function reveal(scid) {
   const nodes = cy.nodes().filter((node) => node.data("scid") === scid);
   const { x1, x2, y1, y2 } = nodes.renderedBoundingBox();
   if (nodes.nonempty() && (x1 < 0 || y1 < 0 || x2 > cy.width() || y2 > cy.height())) cy.center(nodes);
+  return nodes.nonempty();
 }
 
 /** Calls `select` with `{ zone }`, `{ source, target, verdict }` or null, and `focus` with a zone on a double click. */

@@ -35,12 +35,20 @@ impl NameCache {
             .map(|node| (node.snid, node.name))
             .collect();
         Ok(Self {
+            nodes,
+            ..Self::without_nodes(client)
+        })
+    }
+
+    /// A cache that knows no node.
+    pub fn without_nodes(client: Client) -> Self {
+        Self {
             client,
             policies: HashMap::new(),
             container_zones: HashSet::new(),
-            nodes,
+            nodes: HashMap::new(),
             joined: HashMap::new(),
-        })
+        }
     }
 
     /// The same for [`Self::node_at`]. Call it only inside [`Session::with_leader`].

@@ -4,11 +4,13 @@
 //! One thread speaks HTTP ([`http`]) and passes the page's queries to the main thread, which holds the session with the
 //! cluster and answers them one at a time.
 
+mod events;
 mod explanation;
 mod flows;
 mod http;
 mod overview;
 mod policies;
+mod zones;
 
 use std::{
     io::{self, Write},
@@ -22,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
-use self::policies::Policies;
+use self::{policies::Policies, zones::Zones};
 use crate::{
     client::session::Session,
     failure::Failure,
@@ -52,6 +54,10 @@ enum Query {
     Events(flows::Selection),
     /// The deciding rule of a flow, and its explanation.
     Explain(flows::Row),
+    /// What `policy diff` says of two stored versions.
+    Diff { before: u64, after: u64 },
+    /// The chains from one zone to another under the active policy.
+    Reach { from: String, to: String },
 }
 
 /// A query from the web page, and the channel for its answer.
@@ -104,11 +110,11 @@ pub fn run(arguments: &Ui, profile: &Path, output: &Output) -> Result<(), Failur
 
     let (jobs, mut queue) = mpsc::channel::<Job>(16);
     let server = std::thread::spawn(move || http::serve(listener, token, jobs));
-    let mut policies = Policies::default();
+    let (mut policies, mut zones) = (Policies::default(), Zones::default());
     while let Some((query, reply)) = queue.blocking_recv() {
         // The page cancels a query when the user has moved on.
         if !reply.is_closed() {
-            let answer = answer(&mut session, &mut policies, query);
+            let answer = answer(&mut session, &mut policies, &mut zones, query);
             let _ = reply.send(answer.map_err(Problem::from));
         }
     }
@@ -118,23 +124,27 @@ pub fn run(arguments: &Ui, profile: &Path, output: &Output) -> Result<(), Failur
         .map_err(system("serving the page"))
 }
 
-fn answer(session: &mut Session, policies: &mut Policies, query: Query) -> Result<Value, Failure> {
+fn answer(
+    session: &mut Session,
+    policies: &mut Policies,
+    zones: &mut Zones,
+    query: Query,
+) -> Result<Value, Failure> {
     session.reload()?;
     let session = &*session;
     session.with_leader(async |mut client| {
         let answer = async {
             match query {
                 Query::Overview { seconds } => {
-                    overview::overview(session, &mut client, policies, seconds).await
+                    overview::overview(session, &mut client, policies, zones, seconds).await
                 }
-                Query::Flows(selection) => flows::list(session, &selection).await,
-                Query::Events(selection) => flows::events(&mut client, &selection).await,
-                Query::Explain(flow) => {
-                    policies
-                        .fetch(session, &mut client, flow.policy_version)
-                        .await;
-                    Ok(explanation::explain(&flow, policies.context()))
+                Query::Flows(selection) => flows::list(session, &client, zones, &selection).await,
+                Query::Events(selection) => events::latest(&mut client, zones, &selection).await,
+                Query::Explain(flow) => policies.explain(session, &mut client, &flow).await,
+                Query::Diff { before, after } => {
+                    policies::diff(session, &mut client, before, after).await
                 }
+                Query::Reach { from, to } => policies.reach(&from, &to),
             }
         };
         tokio::time::timeout(TIMEOUT, answer).await.map_err(|_| {

@@ -14,7 +14,10 @@ use dsi_engine::ScId;
 use dsp_schema::analysis::{ProtocolAnalysis, When, Within};
 use serde_json::{Value, json};
 
-use super::flows::{Row, Verdict};
+use super::{
+    flows::{Row, Verdict},
+    zones::ZoneId,
+};
 
 /// The rule, and the explanation of a flow.
 pub fn explain(flow: &Row, context: &Context) -> Value {
@@ -28,7 +31,7 @@ pub fn explain(flow: &Row, context: &Context) -> Value {
     match flow.verdict {
         Verdict::Denied | Verdict::WouldDeny => {
             answer["denial"] = json!(explain_denial(event, context));
-            let has_outside = [event_target(flow), flow.source].contains(&ScId::OUTSIDE.0);
+            let has_outside = [event_target(flow), flow.source.scid()].contains(&ScId::OUTSIDE.0);
             if has_outside && flow.address.is_empty() && answer["denial"]["no_rule"].is_string() {
                 answer["denial"]["no_rule"] = "the outside address was not recorded".into();
             }
@@ -40,7 +43,7 @@ pub fn explain(flow: &Row, context: &Context) -> Value {
 }
 
 fn event_target(flow: &Row) -> u32 {
-    flow.target.unwrap_or_default()
+    flow.target.map_or(0, ZoneId::scid)
 }
 
 /// The event that the flow's first packet would cause. Flows are summed over client ports, so the event gets a typical
@@ -68,7 +71,7 @@ fn as_event(flow: &Row) -> Denial {
         reason: flow.reason.clone(),
         class: "network".to_owned(),
         permission: permission.to_owned(),
-        sscid: flow.source,
+        sscid: flow.source.scid(),
         ssnid: flow.source_node,
         tscid: event_target(flow),
         tsnid: flow.target_node,

@@ -1,18 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Flows for the page: summed up as the edges of the map, and listed for one edge or zone.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_advisor::time::now;
 use dsi_api::v1::{self, FlowVerdict};
-use dsi_engine::AuditClass;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::zones::{ZoneId, Zones};
 use crate::{
     client::session::{Client, Session},
     commands::shared::hosts::HostNames,
@@ -30,9 +26,6 @@ const GROUPS: [&[Verdict]; 3] = [
 const MAX_LISTED: u32 = 100;
 /// The most ports that an edge of the flow map names.
 const MAX_PORTS: usize = 3;
-/// How many of a zone's recent events are searched, and how many are shown.
-const SEARCHED_EVENTS: u32 = 200;
-const SHOWN_EVENTS: usize = 5;
 
 /// What happened to a flow.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,23 +56,38 @@ impl Verdict {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Selection {
-    seconds: u32,
+    pub seconds: u32,
     /// Selects the flows that have this zone at either end.
-    zone: Option<u32>,
-    source: Option<u32>,
-    target: Option<u32>,
+    zone: Option<ZoneId>,
+    source: Option<ZoneId>,
+    target: Option<ZoneId>,
     /// Selects only the flows that reached no socket.
     no_socket: bool,
+}
+
+impl Selection {
+    /// One of the selected zones.
+    pub fn any_zone(&self) -> Option<ZoneId> {
+        self.zone.or(self.source).or(self.target)
+    }
+
+    /// Whether it selects a record with these ends.
+    pub fn has(&self, source: ZoneId, target: ZoneId) -> bool {
+        self.zone
+            .is_none_or(|zone| zone == source || zone == target)
+            && self.source.is_none_or(|zone| zone == source)
+            && self.target.is_none_or(|zone| zone == target)
+    }
 }
 
 /// A flow in the web page's list. The page sends it back to have it explained.
 #[derive(Serialize, Deserialize)]
 pub struct Row {
     pub verdict: Verdict,
-    pub source: u32,
+    pub source: ZoneId,
     pub source_node: u32,
-    /// The target's ScID; `None` if the flow reached no socket.
-    pub target: Option<u32>,
+    /// `None` if the flow reached no socket.
+    pub target: Option<ZoneId>,
     pub target_node: u32,
     pub node: u32,
     pub protocol: String,
@@ -100,14 +108,14 @@ pub struct Row {
 
 impl Row {
     /// Leaves out allowed replies, which would mirror every UDP edge of the flow map.
-    fn of(flow: v1::Flow, hosts: &HostNames) -> Option<Self> {
+    fn of(flow: v1::Flow, source: ZoneId, target: ZoneId, hosts: &HostNames) -> Option<Self> {
         let (verdict, _) = Verdict::ALL.into_iter().find(|it| it.1 == flow.verdict())?;
         (verdict != Verdict::Allowed || !flow.reply).then(|| Self {
             verdict,
             hosts: hosts.of(&flow).to_vec(),
-            source: flow.sscid,
+            source,
             source_node: flow.ssnid,
-            target: verdict.reached_a_socket().then_some(flow.tscid),
+            target: verdict.reached_a_socket().then_some(target),
             target_node: flow.tsnid,
             node: flow.node_snid,
             protocol: match dsi_advisor::text::protocol_name(flow.protocol) {
@@ -139,7 +147,13 @@ struct Found {
     complete_since: i64,
 }
 
-async fn find(session: &Session, selection: &Selection, for_map: bool) -> Result<Found, Failure> {
+async fn find(
+    session: &Session,
+    client: &Client,
+    zones: &mut Zones,
+    selection: &Selection,
+    for_map: bool,
+) -> Result<Found, Failure> {
     let since = now().saturating_sub(selection.seconds.into());
     let mut found = Found {
         since: i64::try_from(since * 1000).unwrap_or(i64::MAX),
@@ -156,9 +170,9 @@ async fn find(session: &Session, selection: &Selection, for_map: bool) -> Result
         let verdicts = Verdict::ALL.iter().filter(|it| group.contains(&it.0));
         let request = v1::QueryFlowsRequest {
             filter: Some(v1::FlowFilter {
-                scids: Vec::from_iter(selection.zone),
-                source_scids: Vec::from_iter(selection.source),
-                target_scids: Vec::from_iter(selection.target),
+                scids: Vec::from_iter(selection.zone.map(ZoneId::scid)),
+                source_scids: Vec::from_iter(selection.source.map(ZoneId::scid)),
+                target_scids: Vec::from_iter(selection.target.map(ZoneId::scid)),
                 verdicts: verdicts.map(|it| it.1.into()).collect(),
                 since_unix_ms: found.since,
                 ..v1::FlowFilter::default()
@@ -172,11 +186,13 @@ async fn find(session: &Session, selection: &Selection, for_map: bool) -> Result
             .map_err(Failure::server("querying the flows"))?
             .into_inner();
         let hosts = HostNames::fetch(session, &answer.flows).await?;
-        let rows = answer
-            .flows
-            .into_iter()
-            .filter_map(|it| Row::of(it, &hosts));
-        found.flows.extend(rows);
+        for flow in answer.flows {
+            let source = zones.id(client, flow.policy_version, flow.sscid).await?;
+            let target = zones.id(client, flow.policy_version, flow.tscid).await?;
+            if selection.has(source, target) {
+                found.flows.extend(Row::of(flow, source, target, &hosts));
+            }
+        }
         found.omitted += answer.omitted;
         found.losses = answer.losses.iter().map(|it| (it.snid, it.flows)).collect();
         found.complete_since = answer.complete_since_unix_ms;
@@ -185,17 +201,27 @@ async fn find(session: &Session, selection: &Selection, for_map: bool) -> Result
 }
 
 /// The flows of an edge or a zone of the flow map, denied ones first.
-pub async fn list(session: &Session, selection: &Selection) -> Result<Value, Failure> {
-    Ok(json!(find(session, selection, false).await?))
+pub async fn list(
+    session: &Session,
+    client: &Client,
+    zones: &mut Zones,
+    selection: &Selection,
+) -> Result<Value, Failure> {
+    Ok(json!(find(session, client, zones, selection, false).await?))
 }
 
 /// Builds the flow map's edges: one for each source, target and verdict.
-pub async fn map(session: &Session, seconds: u32) -> Result<Value, Failure> {
+pub async fn map(
+    session: &Session,
+    client: &Client,
+    zones: &mut Zones,
+    seconds: u32,
+) -> Result<Value, Failure> {
     let everything = Selection {
         seconds,
         ..Selection::default()
     };
-    let found = find(session, &everything, true).await?;
+    let found = find(session, client, zones, &everything, true).await?;
     let mut edges = BTreeMap::<_, (u64, BTreeSet<_>)>::new();
     for flow in &found.flows {
         let verdict = flow.verdict.min(Verdict::Closed);
@@ -224,57 +250,4 @@ pub async fn map(session: &Session, seconds: u32) -> Result<Value, Failure> {
         "since": found.since,
         "complete_since": found.complete_since,
     }))
-}
-
-/// The latest denials of an edge or a zone of the flow map that the leader has in memory. Unlike flows, they name the
-/// processes.
-pub async fn events(client: &mut Client, selection: &Selection) -> Result<Value, Failure> {
-    const ACTION: &str = "reading the audit log";
-    let request = v1::TailAuditRequest {
-        replay: SEARCHED_EVENTS,
-        scid: selection.zone.or(selection.source).or(selection.target),
-        ..v1::TailAuditRequest::default()
-    };
-    let stream = client.tail_audit(request).await;
-    let mut stream = stream.map_err(Failure::server(ACTION))?.into_inner();
-    let since = now().saturating_sub(selection.seconds.into());
-    let mut events = Vec::new();
-    for _ in 0..SEARCHED_EVENTS {
-        // The audit stream does not mark the end of its replay of past events, so a pause counts as the end.
-        let next = tokio::time::timeout(Duration::from_millis(250), stream.message()).await;
-        let Some(event) = next.unwrap_or(Ok(None)).map_err(Failure::server(ACTION))? else {
-            break;
-        };
-        if selection.source.is_none_or(|scid| scid == event.sscid)
-            && selection.target.is_none_or(|scid| scid == event.tscid)
-            && u64::try_from(event.time_unix_ns / 1_000_000_000).is_ok_and(|time| time >= since)
-        {
-            events.push(event);
-        }
-    }
-    events.sort_by_key(|event| Reverse(event.time_unix_ns));
-    Ok(events.iter().take(SHOWN_EVENTS).map(event).collect())
-}
-
-fn event(event: &v1::AuditEvent) -> Value {
-    let process = |it: &v1::ProcessContext| {
-        let container = it.container.as_ref().map(ToString::to_string);
-        let unit = dsi_advisor::event::process::shown_unit(&it.unit, container.is_some());
-        json!({ "pid": it.pid, "comm": it.comm, "container": container, "program": it.program, "unit": unit, "user": it.user })
-    };
-    // An event about an arriving packet names no caller, because the running process is unrelated to the packet.
-    let caller = (event.pid != 0 && event.hook != "socket_sock_rcv_skb")
-        .then(|| json!({ "pid": event.pid, "comm": event.comm }));
-    let is_unowned_file = event.class == AuditClass::File.name() && event.tscid == 0;
-    json!({
-        "id": event.id,
-        "time": event.time_unix_ns / 1_000_000,
-        "access": format!("{} {}", event.class, event.permission),
-        "reason": event.reason,
-        "source": event.sscid,
-        "target": (!is_unowned_file).then_some(event.tscid),
-        "path": event.path,
-        "source_process": event.source_process.as_ref().map(process).or(caller),
-        "target_process": event.target_process.as_ref().map(process),
-    })
 }

@@ -44,10 +44,11 @@ macro_rules! asset {
 }
 
 /// The web page's embedded files, each with its URL path, media type and content.
-const ASSETS: [(&str, &str, &str); 12] = [
+const ASSETS: [(&str, &str, &str); 16] = [
     asset!("/", "index.html", "text/html; charset=utf-8"),
     asset!("style.css", "text/css; charset=utf-8"),
     asset!("icon.svg", "image/svg+xml"),
+    asset!("alarms.js", SCRIPT),
     asset!("api.js", SCRIPT),
     asset!("app.js", SCRIPT),
     asset!("details.js", SCRIPT),
@@ -55,6 +56,9 @@ const ASSETS: [(&str, &str, &str); 12] = [
     asset!("layout.js", SCRIPT),
     asset!("lists.js", SCRIPT),
     asset!("map.js", SCRIPT),
+    asset!("names.js", SCRIPT),
+    asset!("place.js", SCRIPT),
+    asset!("policies.js", SCRIPT),
     asset!("vendor/cytoscape.esm.min.mjs", SCRIPT),
     asset!("vendor/LICENSE", "text/plain; charset=utf-8"),
 ];

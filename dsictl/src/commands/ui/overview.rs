@@ -5,13 +5,13 @@ use dsi_api::v1;
 use dsi_engine::ScId;
 use serde_json::{Value, json};
 
-use super::{Problem, flows, policies::Policies};
+use super::{Problem, flows, policies::Policies, zones::Zones};
 use crate::{
     client::{
         policies,
         session::{Client, Session},
     },
-    commands::{policy::history::Stored, shared::nodes::NodeReport},
+    commands::{policy::history::Stored, shared::nodes::NodeReport, zone::QuarantineReport},
     failure::Failure,
 };
 
@@ -20,6 +20,7 @@ pub async fn overview(
     session: &Session,
     client: &mut Client,
     cache: &mut Policies,
+    zones: &mut Zones,
     seconds: u32,
 ) -> Result<Value, Failure> {
     let status = policies::status(client).await?;
@@ -31,20 +32,28 @@ pub async fn overview(
         })
     };
     let updated = cache.update(session, client, &status).await;
-    let zones = part(updated.map(|()| zones(cache)));
-    let map = part(flows::map(session, seconds).await);
-    let alarms = part(alarms(session).await);
+    part(updated.map(|()| Value::Null));
+    zones.update(client, status.policy_version).await?;
+    let map = part(flows::map(session, client, zones, seconds).await);
     let history = policies::list(client).await;
+    let applied = history.as_deref().unwrap_or_default();
+    let alarms = part(alarms(session, client, zones, applied).await);
     let history = part(history.map(|list| list.into_iter().map(policy).collect()));
+    let quarantines = status
+        .zone_quarantines
+        .into_iter()
+        .map(QuarantineReport::from);
     let active = Some(status.policy_version);
     let nodes = status.nodes.into_iter();
     Ok(json!({
         "cluster": status.cluster_name,
         "policy_version": status.policy_version,
         "mode": status.mode,
-        "zones": zones,
+        "limited_to": status.limited_to,
+        "zones": zones.describe(),
+        "operators": cache.operators,
+        "quarantines": Vec::from_iter(quarantines),
         "file_modes": file_modes(cache),
-        "accounts": accounts(cache),
         "map": map,
         "nodes": nodes.map(|node| NodeReport::new(node, active)).collect::<Vec<_>>(),
         "alarms": alarms,
@@ -53,28 +62,9 @@ pub async fn overview(
     }))
 }
 
-/// The ScIDs and names of the active policy's zones.
-fn zones(cache: &Policies) -> Value {
-    let active = cache.context().newest.iter();
-    let zones = active.flat_map(|active| active.policy.names().contexts());
-    zones.map(|zone| json!(zone)).collect()
-}
-
-/// The active policy's ranges of accounts. Their classes are among its zones.
-fn accounts(cache: &Policies) -> Value {
-    let active = cache.context().newest.as_ref();
-    let accounts = active
-        .map(|it| it.policy.names().accounts())
-        .unwrap_or_default();
-    let ranges = accounts.ranges().map(|it| {
-        json!({ "class": it.class().0, "scid": it.first_zone.0, "user": it.first_user, "count": it.count })
-    });
-    ranges.collect()
-}
-
 /// The ScIDs of the active policy's zones, each with its value of `files`.
 fn file_modes(cache: &Policies) -> Value {
-    let active = cache.context().newest.iter();
+    let active = cache.active().into_iter();
     let modes = active.flat_map(|active| {
         let zones = active.policy.names().contexts();
         zones.map(|(scid, _)| (scid, active.policy.model().file_mode_of(ScId(scid)).name()))
@@ -83,27 +73,46 @@ fn file_modes(cache: &Policies) -> Value {
 }
 
 fn policy(info: v1::PolicyInfo) -> Value {
+    let unused = info.unused;
     let stored = Stored::from(info);
     let mut policy = json!(stored);
+    policy["unused"] = unused.into();
     policy["state"] = stored.state_text().into();
     policy["comment"] = stored.comment_text().into();
     policy
 }
 
-async fn alarms(session: &Session) -> Result<Value, Failure> {
+/// `applied` has the stored policies, newest first.
+async fn alarms(
+    session: &Session,
+    client: &Client,
+    zones: &mut Zones,
+    applied: &[v1::PolicyInfo],
+) -> Result<Value, Failure> {
     let request = v1::ListAlarmsRequest {
         acknowledged_too: true,
     };
     let answer = session.alarms().list_alarms(request).await;
     let answer = answer.map_err(Failure::server("listing the alarms"))?;
-    let alarm = |alarm: v1::Alarm| {
-        json!({
+    let mut alarms = Vec::new();
+    for alarm in answer.into_inner().alarms {
+        let policy = applied
+            .iter()
+            .find(|policy| !policy.unused && policy.applied_unix_ms <= alarm.last_unix_ms);
+        let zone = zones
+            .id(
+                client,
+                policy.map_or(0, |policy| policy.version),
+                alarm.scid,
+            )
+            .await?;
+        alarms.push(json!({
             "id": alarm.id,
             "kind": alarm.kind,
             "severity": alarm.severity,
             "summary": alarm.summary,
             "snid": alarm.snid,
-            "scid": alarm.scid,
+            "zone": zone,
             "address": alarm.address,
             "authenticated": alarm.authenticated,
             "last": alarm.last_unix_ms,
@@ -111,7 +120,7 @@ async fn alarms(session: &Session) -> Result<Value, Failure> {
             "submitted_by": alarm.submitted_by,
             "acknowledged_by": alarm.acknowledged_by,
             "comment": alarm.comment,
-        })
-    };
-    Ok(answer.into_inner().alarms.into_iter().map(alarm).collect())
+        }));
+    }
+    Ok(alarms.into())
 }
