@@ -4,6 +4,7 @@
 //! A limit is a list of names. A ScID can pass to another operator, so the names are resolved under the policy version of
 //! each record.
 
+mod origins;
 mod redact;
 
 use std::collections::HashMap;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tonic::Request;
 
+use self::origins::Origins;
 pub(crate) use self::redact::Redact;
 use crate::store::Store;
 
@@ -24,7 +26,10 @@ const MAX_CACHED: usize = 1024;
 
 /// The limits that administrators have used recently.
 #[derive(Default)]
-pub struct Limits(Mutex<HashMap<Vec<String>, Arc<Limit>>>);
+pub struct Limits {
+    cached: Mutex<HashMap<Vec<String>, Arc<Limit>>>,
+    origins: Arc<tokio::sync::Mutex<Origins>>,
+}
 
 impl Limits {
     /// The limit to these zones; `None` for an empty list, which means all.
@@ -32,7 +37,7 @@ impl Limits {
         if zones.is_empty() {
             return None;
         }
-        let mut cached = self.0.lock();
+        let mut cached = self.cached.lock();
         if cached.len() >= MAX_CACHED {
             cached.clear();
         }
@@ -42,7 +47,9 @@ impl Limits {
                 store: store.clone(),
                 runtime: Handle::current(),
                 scopes: Mutex::default(),
+                origins: self.origins.clone(),
                 resolving: tokio::sync::Mutex::default(),
+                reading: tokio::sync::Mutex::default(),
             })
         });
         Some(limit.clone())
@@ -54,7 +61,11 @@ pub(crate) struct Limit {
     pub(crate) zones: Vec<String>,
     store: Arc<dyn Store>,
     runtime: Handle,
-    scopes: Mutex<HashMap<u64, Arc<Scope>>>,
+    origins: Arc<tokio::sync::Mutex<Origins>>,
+    /// By the active version and the version that they are for.
+    scopes: Mutex<HashMap<(u64, u64), Arc<Scope>>>,
+    /// Held while the audit log is read.
+    pub(crate) reading: tokio::sync::Mutex<()>,
     /// Lets one administrator keep only one processor busy with parsing.
     resolving: tokio::sync::Mutex<()>,
 }
@@ -79,7 +90,12 @@ impl Limit {
     ) -> Option<T> {
         let _turn = self.resolving.lock().await;
         let files = self.store.policy_files(version).await.ok()??;
-        let zones = self.zones.clone();
+        let mut zones = self.zones.clone();
+        {
+            let mut origins = self.origins.lock().await;
+            origins.update(&*self.store).await;
+            zones.retain(|name| origins.reaches_back(name, version));
+        }
         let looked = tokio::task::spawn_blocking(move || {
             let policy = Policy::parse_stored("policy", &files.source, &files.image).ok()?;
             Some(look(&policy, policy.scope(&zones)))
@@ -88,9 +104,13 @@ impl Limit {
     }
 
     fn known(&self, version: u64) -> Option<Arc<Scope>> {
-        let cached = self.scopes.lock().get(&version).cloned();
-        cached
-            .or_else(|| (!self.store.state().policies().contains_key(&version)).then(Arc::default))
+        let state = self.store.state();
+        let cached = self
+            .scopes
+            .lock()
+            .get(&(state.newest_policy(), version))
+            .cloned();
+        cached.or_else(|| (!state.policies().contains_key(&version)).then(Arc::default))
     }
 
     /// The scope under a policy version. It is empty if that version is not stored.
@@ -98,6 +118,7 @@ impl Limit {
         if let Some(scope) = self.known(version) {
             return scope;
         }
+        let active = self.store.state().newest_policy();
         let Some(scope) = self.with_policy(version, |_, scope| Arc::new(scope)).await else {
             tracing::warn!(
                 version,
@@ -109,7 +130,7 @@ impl Limit {
         if scopes.len() >= MAX_CACHED {
             scopes.clear();
         }
-        scopes.insert(version, scope.clone());
+        scopes.insert((active, version), scope.clone());
         scope
     }
 

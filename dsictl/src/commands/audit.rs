@@ -298,10 +298,9 @@ async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Result<Event, Fa
         named.rule_text = if is_dsi { "DSI's own files" } else { "no rule" }.to_owned();
     }
     if named.refusal.rule == 0
-        && matches!(
-            named.refusal.cause(),
-            Some(Reason::Activity | Reason::Quarantined)
-        )
+        && [Reason::Activity, Reason::Quarantined]
+            .map(Reason::name)
+            .contains(&named.refusal.reason.as_str())
     {
         named.rule_text = "no rule".to_owned();
     }

@@ -18,7 +18,7 @@ use dsi_engine::Phase;
 use tonic::Code;
 
 use crate::{
-    client::session::Session,
+    client::{policies::fetch_view, session::Session},
     failure::{EXPLAINING, Failure},
     input::{self, lines::Lines},
     load_policy,
@@ -59,7 +59,12 @@ impl Policies<'_> {
             self.known.newest = match load_policy::open(self.file, self.profile) {
                 // A cluster without a policy has denials too, and they can be explained.
                 Err(Failure::Server { status, .. }) if status.code() == Code::NotFound => None,
-                Err(Failure::Limited) => None,
+                Err(Failure::Limited) if version == 0 => None,
+                Err(Failure::Limited) => {
+                    let fetch = async |mut client| fetch_view(&mut client, version).await;
+                    self.known.view = Some(Session::open(self.profile)?.with_leader(fetch)?.1);
+                    return Ok(());
+                }
                 opened => Some(opened?),
             };
         }

@@ -92,11 +92,26 @@ impl Report for Providers {
 
 /// Reads a provider's file, and the files that it names.
 fn read(path: &Path) -> Result<v1::Provider, Failure> {
-    let parsed = toml::from_str(&input::text(path)?);
-    let mut provider: v1::Provider = parsed.map_err(|error| Failure::Settings {
+    let text = input::text(path)?;
+    let wrong = |problem: &str| Failure::Settings {
         file: input::name(path),
-        problem: error.to_string().trim_end().to_owned(),
-    })?;
+        problem: problem.trim_end().to_owned(),
+    };
+    let mut provider: v1::Provider =
+        toml::from_str(&text).map_err(|error| wrong(&error.to_string()))?;
+    // The API cannot distinguish an empty list from none, which means all zones.
+    let table: toml::Table = text.parse().unwrap_or_default();
+    let mut grants = table.values().filter_map(toml::Value::as_array).flatten();
+    if grants.any(|grant| {
+        grant
+            .get("zones")
+            .and_then(toml::Value::as_array)
+            .is_some_and(Vec::is_empty)
+    }) {
+        return Err(wrong(
+            "a grant has `zones = []`; name its zones, or remove the line to grant all zones",
+        ));
+    }
     let beside = |name: &str| path.with_file_name("").join(name);
     if !provider.ca.is_empty() {
         provider.ca = dsi_pki::certificate_pem(&input::certificates(&beside(&provider.ca))?);
@@ -114,7 +129,7 @@ pub fn run(command: ProviderCommand, profile: &Path, output: &Output) -> Result<
         ProviderCommand::Set { name, file } => {
             let mut request = v1::SetProviderRequest::default();
             let provider = read(&file)?;
-            if provider.grants.iter().any(|grant| !grant.zones.is_empty()) {
+            if provider.grant.iter().any(|grant| !grant.zones.is_empty()) {
                 crate::client::policies::require_limits(&mut client).await?;
             }
             (request.name, request.provider) = (name.clone(), Some(provider));

@@ -156,18 +156,23 @@ async fn collect(
         0 => None,
         version => Some(ActivePolicy::fetch(session, client, version, since_ms).await?),
     };
+    let versions = Version::fetch_all(session, client, since_ms, output).await?;
+    let mut nodes = timeline::of_nodes(&record, since_ms, &status.nodes);
+    for node in &mut nodes {
+        node.compare(&versions);
+    }
     Ok(Evidence {
         cluster: status.cluster_name,
         since: moment_ms(since_ms),
         until: moment_ms(record.now_unix_ms),
         journal: status.journal_head,
         policy,
-        versions: Version::fetch_all(session, client, since_ms, output).await?,
+        versions,
         zone_quarantines: status
             .zone_quarantines
             .into_iter()
             .map(Into::into)
             .collect(),
-        nodes: timeline::of_nodes(&record, since_ms, &status.nodes),
+        nodes,
     })
 }

@@ -196,6 +196,8 @@ pub struct QuarantineReport {
     scid: u32,
     /// Empty for all nodes.
     pub nodes: Vec<String>,
+    /// How many of them are offline, are too old, or have not applied all of it.
+    unconfirmed: u32,
     /// In RFC 3339.
     pub since: String,
     pub by: String,
@@ -209,6 +211,7 @@ impl From<v1::ZoneQuarantine> for QuarantineReport {
             zone: held.zone,
             scid: held.scid,
             nodes: held.nodes,
+            unconfirmed: held.unconfirmed,
             since: moment_ms(quarantine.since_unix_ms),
             by: quarantine.by,
             reason: quarantine.reason,
@@ -219,10 +222,14 @@ impl From<v1::ZoneQuarantine> for QuarantineReport {
 impl QuarantineReport {
     /// The nodes in words.
     pub fn place(&self) -> String {
-        if self.nodes.is_empty() {
+        let nodes = if self.nodes.is_empty() {
             "all".to_owned()
         } else {
             self.nodes.join(", ")
+        };
+        match self.unconfirmed {
+            0 => nodes,
+            count => format!("{nodes} (not confirmed by {count})"),
         }
     }
 }

@@ -18,7 +18,7 @@ const MAX_NAMED: u32 = 16;
 /// A rule as a scope sees it.
 pub(super) struct Summary {
     pub(super) text: String,
-    /// Whether the rule concerns no other operator, so that its id, comment and file may be shown.
+    /// Whether the scope's own operator wrote the rule, so that its id, comment and file may be shown.
     pub(super) is_whole: bool,
 }
 
@@ -27,8 +27,8 @@ struct Writer<'a> {
     scope: &'a Scope,
     /// Whether the rule has named one of the scope's own zones.
     is_own: bool,
-    /// Whether a zone was left out.
-    has_hidden: bool,
+    /// Whether the scope's own operator wrote the rule.
+    is_whole: bool,
 }
 
 impl Policy {
@@ -43,11 +43,11 @@ impl Policy {
             names,
             scope,
             is_own: false,
-            has_hidden: false,
+            // The comment of a rule in the main document may be about anybody.
+            is_whole: scope.has_written(rule),
         };
         let text = format!("{} {}", rule.body.kind(), writer.body(&rule.body));
-        // The comment of a rule in the main document may be about anybody.
-        let is_whole = scope.has_written(rule) || (self.parts.is_empty() && !writer.has_hidden);
+        let is_whole = writer.is_whole;
         writer.is_own.then_some(Summary { text, is_whole })
     }
 }
@@ -110,8 +110,14 @@ impl Writer<'_> {
     }
 
     fn access(&mut self, access: &Access) -> String {
-        let from = self.peers(&access.from);
-        let to = self.peers(&access.to);
+        // Networks and host names belong to the zones at the other end.
+        let is_own = |peers: &Peers| {
+            let zones = peers.zones.as_ref().map(|zones| self.names.with_accounts(zones));
+            self.is_whole || zones.is_some_and(|zones| !self.scope.own.intersection(&zones).is_empty())
+        };
+        let (is_client, is_server) = (is_own(&access.from), is_own(&access.to));
+        let from = self.peers(&access.from, is_server);
+        let to = self.peers(&access.to, is_client);
         let traffic = &access.traffic;
         // A socket's name belongs to its server.
         let servers = access.to.zones.as_ref();
@@ -121,7 +127,7 @@ impl Writer<'_> {
             joined(&traffic.unix)
         };
         let lists = [
-            ("names", joined(&access.names)),
+            ("names", joined(access.names.iter().filter(|_| is_client))),
             ("tcp", joined(traffic.tcp.iter().map(port_range))),
             ("udp", joined(traffic.udp.iter().map(port_range))),
             ("sctp", joined(traffic.sctp.iter().map(port_range))),
@@ -137,14 +143,14 @@ impl Writer<'_> {
         format!("from {from} to {to}{}", String::from_iter(lists))
     }
 
-    fn peers(&mut self, peers: &Peers) -> String {
+    fn peers(&mut self, peers: &Peers, has_networks: bool) -> String {
         let zones = peers.zones.as_ref().map(|zones| self.zones(zones));
         let outside = peers.outside.then(|| "outside".to_owned());
         joined(
             zones
                 .into_iter()
                 .chain(outside)
-                .chain(peers.networks.iter().map(network)),
+                .chain(peers.networks.iter().filter(|_| has_networks).map(network)),
         )
     }
 
@@ -158,7 +164,6 @@ impl Writer<'_> {
         self.is_own |= !self.scope.own.intersection(&with_accounts).is_empty();
         let visible = self.scope.visible(&with_accounts);
         let has_hidden = visible != with_accounts;
-        self.has_hidden |= has_hidden;
         let implied = self
             .names
             .with_accounts(&visible.intersection(zones))

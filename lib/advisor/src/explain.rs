@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use dsi_engine::{Phase, Reason, text::escape_unprintable};
 use dsp_schema::{
     Names,
+    policy::View,
     analysis::{
         Answer, Case, Finding, Obstacle, ProposalError, ProtocolQuestion, Question, Step, When,
     },
@@ -43,6 +44,8 @@ pub struct Context {
     pub newest: Option<NamedPolicy>,
     /// The policies that audit events name, by version. An error says why that version is unavailable.
     pub versions: BTreeMap<u64, Result<NamedPolicy, String>>,
+    /// What an administrator who is limited to zones may see of the policy that the event names.
+    pub view: Option<View>,
     /// The names of the cluster's nodes, by SnID.
     pub nodes: BTreeMap<u32, String>,
     /// The current phase of each node, where known.
@@ -58,6 +61,7 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
     let newest = policies.newest.as_ref();
     // Use the names from the policy that made the decision, or from the newest policy if that one is unavailable.
     let names = by.or(newest).map(|asked| asked.policy.names());
+    let names = names.or(policies.view.as_ref().map(|view| &view.names));
     let node = |snid: u32| {
         let named = names.and_then(|names| names.node(snid));
         let named = named.or_else(|| policies.nodes.get(&snid).map(String::as_str));
@@ -83,7 +87,10 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
     let original = question
         .as_ref()
         .filter(|_| by.and_then(reserving).is_none());
-    let (decided_by, remark) = original_decision(&refusal, found, original, of_protocol);
+    let (decided_by, remark) = match &policies.view {
+        Some(view) => (viewed_decision(&refusal, view), None),
+        None => original_decision(&refusal, found, original, of_protocol),
+    };
     let today = When {
         phase: policies.phases.get(&refusal.node_snid).copied(),
         time: Some(policies.now),
@@ -173,6 +180,21 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
         hints,
         event: refusal,
     }
+}
+
+/// The rule that the kernel has named, as far as a limited administrator may see it.
+fn viewed_decision(refusal: &Denial, view: &View) -> Option<Decision> {
+    let rule = view.rules.get(&refusal.rule).map_or("a rule of other zones", String::as_str);
+    let policy = format!("policy {}", refusal.policy_version);
+    (refusal.rule != 0).then(|| Decision {
+        text: format!("{policy}: {rule}"),
+        policy,
+        mode: if refusal.enforced { "enforcing" } else { "permissive" },
+        allowed: refusal.is_staged(),
+        rule: None,
+        is_reply: false,
+        is_audited: false,
+    })
 }
 
 /// The decision of the policy that the event names, and a remark if that policy is unavailable or disagrees with the

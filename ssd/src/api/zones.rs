@@ -89,8 +89,18 @@ impl Zones for ZoneService {
         &self,
         request: Request<v1::GetZoneFindingsRequest>,
     ) -> Result<Response<v1::ZoneFindings>, Status> {
-        if Limit::of(&request).is_some() {
-            return Ok(Response::new(v1::ZoneFindings::default()));
+        if let Some(limit) = Limit::of(&request) {
+            let version = request.get_ref().policy_version;
+            let scope = limit.scope(version).await;
+            let mut findings = v1::ZoneFindings::default();
+            if request.get_ref().permissive_zones {
+                let listed = permissive_zones(&*self.context.store, version).await;
+                findings.permissive_zones = listed.map_err(Status::internal)?;
+                findings
+                    .permissive_zones
+                    .retain(|scid| scope.owns_part_of(*scid));
+            }
+            return Ok(Response::new(findings));
         }
         let Context {
             zones,

@@ -14,6 +14,9 @@ use crate::state::SnId;
 /// The pause between two samples. A shorter state may be missed.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// A sample that is this much later than planned begins a new watch, because the server or its clock has stood still.
+const MAX_DELAY_MS: i64 = 10_000;
+
 /// How often the end of the watch is stored if nothing changes.
 const HEARTBEAT_MS: i64 = 30_000;
 
@@ -41,7 +44,7 @@ pub(crate) async fn record(context: &Context) {
     }
 }
 
-/// Samples the nodes until a sample cannot be stored.
+/// Samples the nodes until a sample is late or cannot be stored.
 async fn watch(context: &Context) -> Result<(), HistoryError> {
     let from_unix_ms = context.clock.unix_ms();
     let mut watch = Watch {
@@ -51,9 +54,13 @@ async fn watch(context: &Context) -> Result<(), HistoryError> {
     let mut before = Nodes::new();
     let mut last_complete = None;
     let mut bytes = 0;
+    let mut due_ms = from_unix_ms;
     loop {
         // A sample's time is its key, so it must rise even if the clock does not.
         let unix_ms = context.clock.unix_ms().max(watch.until_unix_ms + 1);
+        if unix_ms - due_ms > MAX_DELAY_MS {
+            return Ok(());
+        }
         let complete = last_complete.is_none_or(|last| unix_ms - last >= COMPLETE_MS)
             || bytes >= COMPLETE_BYTES;
         if complete {
@@ -65,6 +72,7 @@ async fn watch(context: &Context) -> Result<(), HistoryError> {
         let sample = (complete || now != before).then(|| EnforcementSample {
             unix_ms,
             complete,
+            watch_unix_ms: from_unix_ms,
             ..changes(&before, &now)
         });
         if sample.is_some() || unix_ms - watch.until_unix_ms >= HEARTBEAT_MS {
@@ -78,7 +86,9 @@ async fn watch(context: &Context) -> Result<(), HistoryError> {
         }
         before = now;
         context.history.note_watching(watch.from_unix_ms, unix_ms);
-        tokio::time::sleep(INTERVAL.max(10 * context.pause_between_passes())).await;
+        let pause = INTERVAL.max(10 * context.pause_between_passes());
+        due_ms = unix_ms + pause.as_millis() as i64;
+        tokio::time::sleep(pause).await;
     }
 }
 

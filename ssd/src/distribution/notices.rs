@@ -73,6 +73,7 @@ fn revoke(
             journal_entry: state.journal().number,
             credentials: credentials.map(|listed| listed.fingerprint).collect(),
             grant: state.recovery().grant.clone(),
+            quarantine: state.zone_quarantines().message(),
         };
         (state.node_map_version(), state.revoked(), details)
     };

@@ -141,8 +141,25 @@ impl Redact for Alarm {
 
 /// Every scope sees the nodes' names and states.
 impl Redact for v1::Node {
-    fn redact(self, _: &Scope) -> Option<Self> {
+    fn redact(self, scope: &Scope) -> Option<Self> {
+        let own_units = |scan: v1::ProcessScan| {
+            let units = scan
+                .units
+                .into_iter()
+                .filter(|unit| scope.owns(unit.scid) && !is_others(scope, unit.current_scid));
+            let units = Vec::from_iter(units);
+            v1::ProcessScan {
+                policy_version: scan.policy_version,
+                processes: units
+                    .iter()
+                    .map(|unit| unit.processes)
+                    .fold(0, u32::saturating_add),
+                units,
+                error: String::new(),
+            }
+        };
         Some(Self {
+            scan: self.scan.map(own_units),
             snid: self.snid,
             name: self.name,
             connected: self.connected,
@@ -181,6 +198,7 @@ impl Redact for v1::ZoneQuarantine {
             scid: self.scid,
             zone: self.zone,
             nodes: self.nodes,
+            unconfirmed: self.unconfirmed,
             quarantine: self.quarantine.map(anonymous),
         })
     }

@@ -98,6 +98,9 @@ pub struct NewerState {
     fingerprints: BTreeSet<u64>,
     grant: Option<SignerChange>,
     signers: Vec<SignerChange>,
+    /// As in [`v1::QuarantinedZones`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    quarantined_zones: Vec<u32>,
 }
 
 impl NewerState {
@@ -110,6 +113,7 @@ impl NewerState {
             journal_entry: details.journal_entry,
             fingerprints: details.credentials.into_iter().collect(),
             grant: details.grant,
+            quarantined_zones: details.quarantine.unwrap_or_default().pairs,
             signers,
         }
     }
@@ -298,6 +302,15 @@ impl State {
         if newer.node_map_version > restore.known_node_map_version {
             restore.known_node_map_version = newer.node_map_version;
             changes.extend(self.revoke_nodes(&newer.revoked_nodes, restore.unix_ms));
+            if !newer.quarantined_zones.is_empty() {
+                let mut draft = Draft(self.clone(), Vec::new());
+                draft.extend(changes.clone());
+                changes.extend(
+                    draft
+                        .0
+                        .adopt_zone_quarantines(&newer.quarantined_zones, restore.unix_ms),
+                );
+            }
         }
         if newer.journal_entry > restore.known_journal_entry {
             restore.known_journal_entry = newer.journal_entry;

@@ -141,6 +141,27 @@ impl State {
         &self.zone_quarantines
     }
 
+    /// Adds the quarantines that a node has and a restored backup may lack. The node does not know the zones' names.
+    pub(super) fn adopt_zone_quarantines(&self, pairs: &[u32], since_unix_ms: i64) -> Vec<Change> {
+        let mut zones = BTreeMap::new();
+        for &[scid, snid] in pairs.as_chunks().0 {
+            let record = zones.entry(scid).or_insert_with(|| Record {
+                zone: scid.to_string(),
+                snids: BTreeSet::new(),
+                since_unix_ms,
+                by: "restore".to_owned(),
+                reason: "it was quarantined after the backup".to_owned(),
+            });
+            record.snids.extend((snid != 0).then_some(snid));
+        }
+        let command = ZoneQuarantineCommand::Add {
+            zones,
+            is_limited: false,
+        };
+        self.decide_zone_quarantine(&command)
+            .map_or_else(|_| Vec::new(), |(_, changes)| changes)
+    }
+
     pub(super) fn decide_zone_quarantine(
         &self,
         command: &ZoneQuarantineCommand,

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The report as one HTML page without scripts. `maud` escapes every value.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use dsi_engine::text::escape_unprintable;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::{
     Evidence, map,
@@ -15,13 +15,13 @@ use super::{
 const STYLE: &str = include_str!("../../../ui/report.css");
 
 /// A user's text, which can neither reorder nor hide what surrounds it.
-fn text(text: &str) -> Markup {
+fn text(text: &str) -> Html {
     let lines = Vec::from_iter(text.lines().map(escape_unprintable));
     html! { span.text { (lines.join("\n")) } }
 }
 
 /// A time in RFC 3339, to the second.
-fn time(moment: &str) -> Markup {
+fn time(moment: &str) -> Html {
     html! { time datetime=(moment) { (moment.get(..19).unwrap_or(moment).replace('T', " ")) } }
 }
 
@@ -33,7 +33,7 @@ fn duration(ms: i64) -> String {
     }
 }
 
-fn table(heads: &[&str], rows: Markup) -> Markup {
+fn table(heads: &[&str], rows: Html) -> Html {
     html! {
         div.scroll { table {
             thead { tr { @for head in heads { th { (head) } } } }
@@ -42,7 +42,7 @@ fn table(heads: &[&str], rows: Markup) -> Markup {
     }
 }
 
-pub(super) fn page(evidence: &Evidence) -> Markup {
+pub(super) fn page(evidence: &Evidence) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -51,7 +51,7 @@ pub(super) fn page(evidence: &Evidence) -> Markup {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'";
                 title { "DSI report: " (evidence.cluster) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped(STYLE.to_owned())) }
             }
             body {
                 h1 { "DSI report: " (evidence.cluster) }
@@ -72,7 +72,7 @@ pub(super) fn page(evidence: &Evidence) -> Markup {
 
 fn tone(period: &Period) -> &'static str {
     match period.state {
-        State::Enforcing if period.unconfined.is_empty() => "good",
+        _ if period.is_clean() => "good",
         state if state.is_known() => "bad",
         _ => "unknown",
     }
@@ -82,7 +82,7 @@ fn length(period: &Period) -> i64 {
     period.span_ms.1 - period.span_ms.0
 }
 
-fn nodes(nodes: &[Timeline]) -> Markup {
+fn nodes(nodes: &[Timeline]) -> Html {
     let total = |node: &Timeline, is_counted: fn(State) -> bool| {
         let periods = node
             .periods
@@ -107,8 +107,8 @@ fn nodes(nodes: &[Timeline]) -> Markup {
                         " enforcing: " (total(node, |state| state == State::Enforcing))
                         " · not enforcing: " (total(node, |state| state.is_known() && state != State::Enforcing))
                         " · not known: " (total(node, |state| !state.is_known()))
-                        " · reboots: " (node.reboots.len())
-                        @if node.periods.iter().any(|period| !period.unconfined.is_empty()) { " · unconfined services" }
+                        " · reboots: " @if node.reboots_known { (node.reboots.len()) } @else { "not known" }
+                        @for remark in BTreeSet::from_iter(node.periods.iter().flat_map(Period::remarks)) { " · " (remark) }
                     }
                     span.bar { @for period in &node.periods { i class=(tone(period)) style={ "flex-grow:" (length(period)) } {} } }
                 }
@@ -117,8 +117,8 @@ fn nodes(nodes: &[Timeline]) -> Markup {
                         td { (time(&period.from)) }
                         td.plain { (duration(length(period))) }
                         td { span class={ "badge " (tone(period)) } { (period.state.words()) } }
-                        td { @if let Some(version) = period.policy_version { (version) } }
-                        td { (text(&period.unconfined.join("\n"))) }
+                        td { @if let Some(version) = period.policy_version { (version) } @if period.outdated { " (outdated)" } @if period.permissive_zones > 0 { " (with permissive zones)" } }
+                        td { @if period.unscanned { span.muted { "not known" } } (text(&period.unconfined.join("\n"))) }
                     } }
                 }))
                 @for reboot in &node.reboots { p { "Rebooted before " (time(reboot)) "." } }
@@ -127,7 +127,7 @@ fn nodes(nodes: &[Timeline]) -> Markup {
     }
 }
 
-fn quarantines(evidence: &Evidence) -> Markup {
+fn quarantines(evidence: &Evidence) -> Html {
     html! {
         h2 { "Zones in quarantine" }
         (table(&["Zone", "Nodes", "Since", "By", "Reason"], html! {
@@ -142,7 +142,7 @@ fn quarantines(evidence: &Evidence) -> Markup {
     }
 }
 
-fn versions(versions: &[Version]) -> Markup {
+fn versions(versions: &[Version]) -> Html {
     html! {
         h2 { "Policy versions" }
         @if versions.is_empty() { p { "No policy has been applied." } } @else {
@@ -167,7 +167,7 @@ fn versions(versions: &[Version]) -> Markup {
     }
 }
 
-fn zones(policy: &ActivePolicy) -> Markup {
+fn zones(policy: &ActivePolicy) -> Html {
     html! {
         h2 { "Zones of policy " (policy.version) }
         @if policy.mode != "enforcing" { p { span.badge.bad { "This policy is permissive: it logs denials, and enforces none." } } }
@@ -191,7 +191,7 @@ fn zones(policy: &ActivePolicy) -> Markup {
     }
 }
 
-fn reach(reach: &[Between]) -> Markup {
+fn reach(reach: &[Between]) -> Html {
     html! {
         h2 { "Reach between operators" }
         @if reach.is_empty() {
@@ -223,7 +223,7 @@ fn reach(reach: &[Between]) -> Markup {
     }
 }
 
-fn rules(policy: &ActivePolicy) -> Markup {
+fn rules(policy: &ActivePolicy) -> Html {
     html! {
         h2 { "Rules of policy " (policy.version) }
         @if let Some(gaps) = &policy.use_gaps { p { span.badge.unknown { "Uses are not fully known" } " " (text(gaps)) } }

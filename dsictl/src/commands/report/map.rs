@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, f64::consts::TAU};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::policy::ActivePolicy;
 
@@ -18,7 +18,7 @@ const MAX_LABEL: usize = 22;
 /// How many colours the style sheet has for operators.
 const COLOURS: usize = 6;
 
-pub fn draw(policy: &ActivePolicy) -> Markup {
+pub fn draw(policy: &ActivePolicy) -> Html {
     let mut zones = Vec::from_iter(
         policy
             .zones

@@ -221,6 +221,8 @@ fn between(active: &NamedPolicy, operators: &[Operator]) -> Vec<Between> {
 pub struct Version {
     #[serde(flatten)]
     pub stored: Stored,
+    #[serde(skip)]
+    pub applied_unix_ms: i64,
     /// The signers whose signatures this command has verified; none if that failed.
     pub signed_by: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -254,6 +256,7 @@ impl Version {
             }
             let fetched = fetch_former(session, client, Some(info.version)).await;
             let mut version = Self {
+                applied_unix_ms: info.applied_unix_ms,
                 stored: info.into(),
                 signed_by: Vec::new(),
                 not_verified: None,

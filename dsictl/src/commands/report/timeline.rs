@@ -7,8 +7,13 @@ use dsi_advisor::time::moment_ms;
 use dsi_api::v1::{self, Enforcement, Presence};
 use serde::Serialize;
 
+use super::policy::Version;
+
 /// The leader samples this often at least, so its last sample holds for the moment of the report.
 const FRESH_MS: i64 = 15_000;
+
+/// How long a node may take to load a new policy, and to search for processes outside their zones.
+const GRACE_MS: i64 = 60_000;
 
 /// What is known of a node in a period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -74,6 +79,32 @@ pub struct Period {
     /// The units and programs that ran outside their zones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unconfined: Vec<String>,
+    /// Whether the manager had no result of a search for those.
+    pub unscanned: bool,
+    /// Whether the node kept its policy long after a newer one was applied.
+    pub outdated: bool,
+    /// How many zones of its policy were permissive.
+    pub permissive_zones: usize,
+}
+
+impl Period {
+    /// What weakens the period's state.
+    pub fn remarks(&self) -> impl Iterator<Item = &'static str> {
+        let is_long = self.span_ms.1 - self.span_ms.0 > GRACE_MS;
+        let remarks = [
+            (self.outdated, "outdated policy"),
+            (self.permissive_zones > 0, "permissive zones"),
+            (!self.unconfined.is_empty(), "unconfined services"),
+            (self.unscanned && is_long, "unconfined services not known"),
+        ];
+        remarks
+            .into_iter()
+            .filter_map(|(applies, words)| applies.then_some(words))
+    }
+
+    pub fn is_clean(&self) -> bool {
+        self.state == State::Enforcing && self.remarks().next().is_none()
+    }
 }
 
 /// What one node enforced when.
@@ -85,6 +116,8 @@ pub struct Timeline {
     pub periods: Vec<Period>,
     /// When it first reported after each reboot.
     pub reboots: Vec<String>,
+    /// False if its manager never said which boot it ran in.
+    pub reboots_known: bool,
     #[serde(skip)]
     boot_id: String,
     /// The state since the last sample, and when it began.
@@ -94,9 +127,26 @@ pub struct Timeline {
 
 impl Timeline {
     pub fn has_findings(&self) -> bool {
-        let is_clean =
-            |period: &Period| period.state == State::Enforcing && period.unconfined.is_empty();
-        !self.reboots.is_empty() || !self.periods.iter().all(is_clean)
+        !self.reboots.is_empty()
+            || !self.reboots_known
+            || !self.periods.iter().all(Period::is_clean)
+    }
+
+    /// Compares each period's policy with the versions that were applied, which are given newest first.
+    pub fn compare(&mut self, versions: &[Version]) {
+        for period in &mut self.periods {
+            let Some(enforced) = period.policy_version else {
+                continue;
+            };
+            let newer = versions.partition_point(|version| version.stored.version > enforced);
+            let own = versions
+                .get(newer)
+                .filter(|version| version.stored.version == enforced);
+            period.permissive_zones = own.map_or(0, |version| version.permissive_zones);
+            period.outdated = versions[..newer]
+                .last()
+                .is_some_and(|next| period.span_ms.1 > next.applied_unix_ms + GRACE_MS);
+        }
     }
 
     /// Ends the current period at a time, and begins another. Nothing before `since_ms` is kept.
@@ -113,7 +163,7 @@ impl Timeline {
         let policy_version = Some(ended.policy_version).filter(|version| *version > 0);
         let continued = self.periods.pop_if(|last| {
             (last.span_ms.1, last.state, last.policy_version) == (from_ms, state, policy_version)
-                && last.unconfined == ended.unconfined
+                && (&last.unconfined, last.unscanned) == (&ended.unconfined, ended.unscanned)
         });
         let from_ms = continued.map_or(from_ms, |last| last.span_ms.0);
         self.periods.push(Period {
@@ -123,6 +173,9 @@ impl Timeline {
             state,
             policy_version,
             unconfined: ended.unconfined,
+            unscanned: ended.unscanned,
+            outdated: false,
+            permissive_zones: 0,
         });
     }
 }
@@ -203,6 +256,7 @@ impl Replay {
             let Some(node) = self.node(*snid) else {
                 continue;
             };
+            node.reboots_known = true;
             let former = std::mem::replace(&mut node.boot_id, boot_id.clone());
             if is_in_period && !former.is_empty() && former != *boot_id {
                 node.reboots.push(moment_ms(unix_ms));
@@ -234,7 +288,8 @@ pub fn of_nodes(
             None => watch.until_unix_ms,
         };
         while let Some(sample) = samples.next_if(|sample| sample.unix_ms <= until_ms) {
-            if sample.complete || replay.unrecorded_since.is_none() {
+            let is_of_watch = sample.watch_unix_ms == watch.from_unix_ms;
+            if is_of_watch && (sample.complete || replay.unrecorded_since.is_none()) {
                 replay.take(sample);
             }
         }
@@ -273,6 +328,7 @@ mod tests {
         };
         v1::EnforcementSample {
             unix_ms: hour * HOUR,
+            watch_unix_ms: if hour < 8 { 2 * HOUR } else { 8 * HOUR },
             complete,
             states: vec![v1::NodesInState {
                 state: Some(state),
@@ -303,6 +359,11 @@ mod tests {
                 sample(5, true, Presence::Reporting, "enforcing", "a"),
                 sample(8, true, Presence::Offline, "", ""),
                 sample(9, false, Presence::Reporting, "enforcing", "b"),
+                // The former leader has not noticed that it was replaced.
+                v1::EnforcementSample {
+                    watch_unix_ms: 2 * HOUR,
+                    ..sample(9, false, Presence::Offline, "", "")
+                },
             ],
             watches: vec![watch(2, 6), watch(8, 10)],
             now_unix_ms: 10 * HOUR,

@@ -1,9 +1,11 @@
 //! Streams audit events and the journal.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dsi_api::v1::{self, AuditEvent};
 use dsp_schema::policy::Scope;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -17,6 +19,9 @@ use crate::store::Store;
 
 /// The number of audit events or journal entries that are queued for a client.
 const READ_AHEAD: usize = 64;
+
+/// How long a client that reads no events keeps its place among the readers.
+const MAX_STALL: Duration = Duration::from_secs(60);
 
 /// The number of journal entries that are read from the store at once.
 const JOURNAL_PAGE: usize = 256;
@@ -66,7 +71,10 @@ impl AdminService {
         let request = request.into_inner();
         let (events, receiver) = mpsc::channel(READ_AHEAD);
         let audit = self.context.audit.clone();
+        let runtime = Handle::current();
         tokio::task::spawn_blocking(move || {
+            // One operator must not take all of the readers' places.
+            let turn = limit.as_ref().map(|limit| limit.reading.blocking_lock());
             let shown = |event: AuditEvent| {
                 let event = match &limit {
                     Some(limit) => {
@@ -84,12 +92,25 @@ impl AdminService {
             let id = &request.id;
             let last = if id.is_empty() {
                 // Goes on while the client is connected.
+                let mut is_stalled = false;
                 let read = audit.read(|event| match shown(event) {
-                    Some(event) => events.blocking_send(Ok(event)).is_ok(),
+                    Some(event) => {
+                        is_stalled = events.try_send(Ok(event)).is_err_and(|refused| {
+                            runtime
+                                .block_on(events.send_timeout(refused.into_inner(), MAX_STALL))
+                                .is_err()
+                        });
+                        !is_stalled
+                    }
                     None => !events.is_closed(),
                 });
-                let Err(error) = read else { return };
-                Err(status(error))
+                match read {
+                    Err(error) => Err(status(error)),
+                    Ok(_) if is_stalled => Err(Status::aborted(
+                        "the events were not read for a minute; write them to a file",
+                    )),
+                    Ok(_) => return,
+                }
             } else {
                 let found = audit
                     .recent(id)
@@ -101,6 +122,7 @@ impl AdminService {
                     found.and_then(shown).ok_or_else(missing)
                 })
             };
+            drop(turn);
             // A failed send only means that the client has disconnected.
             let _ = events.blocking_send(last);
         });

@@ -41,6 +41,7 @@ impl AdminService {
             pending: whole.pending,
             zone_quarantines: Limit::filter(limit, whole.zone_quarantines).await,
             limited_to: zones,
+            defaults: Some(Default::default()),
             ..v1::GetStatusResponse::default()
         }))
     }
@@ -67,7 +68,7 @@ impl AdminService {
             ),
         });
         v1::GetStatusResponse {
-            zone_quarantines: super::zone_quarantine::describe(&state),
+            zone_quarantines: super::zone_quarantine::describe(&self.context, &state),
             limited_to: Vec::new(),
             cluster_name: state.cluster().name.clone(),
             cluster_uuid: state.cluster().uuid.as_bytes().to_vec(),

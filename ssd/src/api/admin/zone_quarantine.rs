@@ -35,6 +35,8 @@ struct Changed {
     snids: BTreeSet<SnId>,
     is_quarantine: bool,
     is_limited: bool,
+    /// Why the change is not safe on any node.
+    caveat: Option<String>,
 }
 
 impl AdminService {
@@ -96,6 +98,7 @@ impl AdminService {
             is_limited: limit.is_some(),
         };
         let changed = Changed {
+            caveat: self.check_rollback(&zones).await?,
             zones,
             members,
             snids,
@@ -117,9 +120,23 @@ impl AdminService {
         let selected = without_implied_accounts(&names, &members);
         let zones = {
             let state = self.context.store.state();
-            let held = state.zone_quarantines().by_scid.iter();
+            let held = &state.zone_quarantines().by_scid;
+            let accounts = names.accounts();
+            for range in accounts
+                .ranges()
+                .filter(|range| !selected.contains(range.class()))
+            {
+                let is_named = !selected
+                    .intersection(&names.with_accounts(&Zones::one(range.class())))
+                    .is_empty();
+                if let Some(Record { zone, .. }) = held.get(&range.class().0).filter(|_| is_named) {
+                    return Err(Status::failed_precondition(format!(
+                        "all accounts of `{zone}` are in quarantine; quarantine those that must stay, and restore `{zone}`"
+                    )));
+                }
+            }
             // A later policy may have renamed or removed the zone.
-            let held = held.filter(|(scid, record)| {
+            let held = held.iter().filter(|(scid, record)| {
                 selected.contains(ScId(**scid)) || record.zone == *text || scid.to_string() == *text
             });
             Vec::from_iter(held.map(|(scid, record)| (*scid, record.zone.clone())))
@@ -134,11 +151,31 @@ impl AdminService {
             snids,
             is_quarantine: false,
             is_limited: false,
+            caveat: None,
         };
         self.change_quarantine(&act, command, changed).await
     }
 
-    /// Refuses a policy under which a quarantined zone has another ScID or none, because its programs would run again.
+    /// Says so if the rollback of a pending policy would give one of these zones another ScID.
+    async fn check_rollback(&self, zones: &[(u32, String)]) -> Result<Option<String>, Status> {
+        let pending = self
+            .context
+            .store
+            .state()
+            .pending()
+            .map(|pending| (pending.version, pending.way_back));
+        let Some((version, rollback)) = pending else {
+            return Ok(None);
+        };
+        let names = self.stored_names(rollback).await?;
+        let moved = zones
+            .iter()
+            .find(|(scid, zone)| names.spell_context(*scid) != *zone);
+        Ok(moved.map(|(_, zone)| format!("`{zone}` leaves the quarantine if policy {version} is rolled back; confirm that policy")))
+    }
+
+    /// Refuses a policy under which a quarantined ScID means something else: the zone's programs would run again, or
+    /// another zone would be frozen.
     pub(super) async fn check_keeps_quarantines(
         &self,
         policy: &Arc<PolicyFiles>,
@@ -155,19 +192,20 @@ impl AdminService {
         }
         let before = self.active_names().await?;
         let after = self.names_of(policy.clone()).await?;
-        let has = |names: &Names, scid, record: &Record| {
-            names.declares(scid) && names.spell_context(scid) == record.zone
-        };
-        match held
-            .iter()
-            .find(|(scid, record)| has(&before, **scid, record) && !has(&after, **scid, record))
-        {
-            Some((scid, Record { zone, .. })) => Err(Status::failed_precondition(format!(
-                "zone `{zone}` is in quarantine, but the policy does not declare it with the ScID {scid}, so its \
-                 programs could run again; keep the zone, run `dsictl zone restore {zone}` first, or use --force"
-            ))),
-            None => Ok(()),
+        for (&scid, Record { zone, .. }) in &held {
+            let [old, new] = [&before, &after]
+                .map(|names| names.declares(scid).then(|| names.spell_context(scid)));
+            // A quarantine that a restore has adopted has no name.
+            let is_same =
+                new.as_ref() == Some(zone) || (old.is_none() && *zone == scid.to_string());
+            if old != new && !is_same {
+                return Err(Status::failed_precondition(format!(
+                    "zone `{zone}` is in quarantine with the ScID {scid}, but the policy gives that ScID to another zone \
+                     or to none; keep the zone, run `dsictl zone restore {zone}` first, or use --force"
+                )));
+            }
         }
+        Ok(())
     }
 
     /// The journal entry of a request, and the SnIDs of its nodes.
@@ -204,6 +242,10 @@ impl AdminService {
 
     async fn active_names(&self) -> Result<Names, Status> {
         let version = self.context.store.state().newest_policy();
+        self.stored_names(version).await
+    }
+
+    async fn stored_names(&self, version: u64) -> Result<Names, Status> {
         let files = self.context.store.policy_files(version).await;
         match files.map_err(|error| Status::internal(error.to_string()))? {
             Some(files) => self.names_of(files).await,
@@ -292,15 +334,18 @@ impl Changed {
                     .then(|| "it is too old; upgrade it to 2.0.0".to_owned()),
                 Some(Quarantining::Reported {
                     frozen,
+                    policy_version,
                     error,
                     unconfined,
                 }) => {
                     progress.frozen += frozen;
-                    let unconfined = unconfined.filter(|_| self.is_quarantine);
-                    let why =
-                        error
-                            .or(unconfined
-                                .map(|unit| format!("{unit} runs outside its zone; stop it")));
+                    let unconfined =
+                        unconfined.map(|unit| format!("{unit} runs outside its zone; stop it"));
+                    let other_policy = (policy_version != state.newest_policy()).then(|| {
+                        format!("it has policy {policy_version}, under which the zone may have another ScID")
+                    });
+                    let gap = unconfined.or(other_policy).or(self.caveat.clone());
+                    let why = error.or(gap.filter(|_| self.is_quarantine));
                     why.map(|why| {
                         if self.is_limited {
                             "ask the cluster's administrator".to_owned()
@@ -321,16 +366,38 @@ impl Changed {
 }
 
 /// The zones in quarantine, for the cluster's status.
-pub(super) fn describe(state: &State) -> Vec<v1::ZoneQuarantine> {
+pub(super) fn describe(context: &Context, state: &State) -> Vec<v1::ZoneQuarantine> {
+    let quarantines = state.zone_quarantines();
+    if quarantines.by_scid.is_empty() {
+        return Vec::new();
+    }
+    let reports = context
+        .managers
+        .quarantining(quarantines.version, &Zones::default());
+    let lacks = |snid: &SnId| {
+        !matches!(
+            reports.get(snid),
+            Some(Quarantining::Reported { error: None, .. })
+        )
+    };
+    let lacking = BTreeSet::from_iter(state.nodes().keys().copied().filter(lacks));
+    let unconfirmed = |snids: &BTreeSet<SnId>| {
+        if snids.is_empty() {
+            lacking.len()
+        } else {
+            snids.intersection(&lacking).count()
+        }
+    };
     let name = |snid: &SnId| match state.nodes().get(snid) {
         Some(node) => node.name.clone(),
         None => format!("SnID {snid} (removed)"),
     };
-    let held = state.zone_quarantines().by_scid.iter();
+    let held = quarantines.by_scid.iter();
     held.map(|(&scid, record)| v1::ZoneQuarantine {
         scid,
         zone: record.zone.clone(),
         nodes: record.snids.iter().map(name).collect(),
+        unconfirmed: unconfirmed(&record.snids) as u32,
         quarantine: Some(v1::Quarantine {
             since_unix_ms: record.since_unix_ms,
             by: record.by.clone(),

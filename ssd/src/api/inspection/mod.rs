@@ -16,7 +16,7 @@ use super::authz::AdminAction;
 use super::status::status_of_rejection;
 use crate::context::Context;
 use crate::distribution::inspection::InspectError;
-use crate::scope::Limit;
+use crate::scope::{Limit, Redact};
 use crate::state::{Rejection, SnId};
 
 /// How long a node may take to answer an inspection request.
@@ -49,6 +49,26 @@ impl InspectionService {
         let state = self.context.store.state();
         let snid = state.node_named(name).map(|node| node.snid);
         snid.ok_or_else(|| status_of_rejection(&Rejection::NoSuchNode { name: name.into() }))
+    }
+
+    /// What the caller may see of a node's list. The node's own policy says whose a ScID is.
+    async fn visible<T: Redact>(
+        &self,
+        request: &Request<v1::InspectRequest>,
+        entries: Vec<T>,
+    ) -> Result<Vec<T>, Status> {
+        let Some(limit) = Limit::of(request) else {
+            return Ok(entries);
+        };
+        let version = self
+            .context
+            .managers
+            .policy_version_of(self.snid(&request.get_ref().node)?);
+        let scope = limit.scope(version).await;
+        Ok(entries
+            .into_iter()
+            .filter_map(|entry| entry.redact(&scope))
+            .collect())
     }
 
     /// Requests a list of processes or sockets from a node, and joins the parts in which it arrives.
@@ -111,7 +131,7 @@ impl Inspection for InspectionService {
         };
         let body = request::Body::Processes(true);
         let processes = self.list(&request.get_ref().node, body, entries).await?;
-        let processes = Limit::filter(Limit::of(&request), processes).await;
+        let processes = self.visible(&request, processes).await?;
         Ok(Response::new(v1::ProcessList { processes }))
     }
 
@@ -125,7 +145,7 @@ impl Inspection for InspectionService {
         };
         let body = request::Body::Sockets(true);
         let sockets = self.list(&request.get_ref().node, body, entries).await?;
-        let sockets = Limit::filter(Limit::of(&request), sockets).await;
+        let sockets = self.visible(&request, sockets).await?;
         Ok(Response::new(v1::SocketList { sockets }))
     }
 

@@ -29,6 +29,7 @@ impl Live {
         let units = self.scan.iter().flat_map(|scan| &scan.units);
         Some(Enforcement {
             presence: presence.into(),
+            unscanned: self.scan.as_ref().is_none_or(|scan| !scan.error.is_empty()),
             policy_version: self.report.policy_version,
             mode: self.report.mode.chars().take(16).collect(),
             unconfined: BTreeSet::from_iter(units.map(unit_name))

@@ -20,6 +20,8 @@ pub(crate) enum Quarantining {
     Reported {
         /// The number of frozen processes of the zones.
         frozen: u64,
+        /// The policy that decides which processes have the zones' ScIDs.
+        policy_version: u64,
         error: Option<String>,
         /// A unit that belongs in one of the zones and runs outside it, where the quarantine does not reach it.
         unconfined: Option<String>,
@@ -45,6 +47,7 @@ impl Live {
             zones.contains(ScId(unit.scid)) && !zones.contains(ScId(unit.current_scid))
         };
         Quarantining::Reported {
+            policy_version: self.report.policy_version,
             frozen: frozen.map(|(_, count)| u64::from(*count)).sum(),
             error: Some(report.error.clone()).filter(|error| !error.is_empty()),
             unconfined: units.find(is_missed).map(unit_name),
@@ -53,6 +56,15 @@ impl Live {
 }
 
 impl ManagerRegistry {
+    /// The policy version that a node has reported; 0 if none.
+    pub(crate) fn policy_version_of(&self, snid: SnId) -> u64 {
+        self.shared
+            .lock()
+            .nodes
+            .get(&snid)
+            .map_or(0, |live| live.report.policy_version)
+    }
+
     /// How far each connected node has applied the change with this version, which concerns these zones.
     pub(crate) fn quarantining(&self, version: u64, zones: &Zones) -> BTreeMap<SnId, Quarantining> {
         let shared = self.shared.lock();

@@ -104,3 +104,35 @@ fn backup_between_the_transactions_of_a_rotation_restores_the_state_before_it() 
     );
     run(&mut state, rotate).unwrap();
 }
+
+#[test]
+fn zones_that_were_quarantined_after_the_backup_stay_in_quarantine() {
+    let backup = with_nodes();
+    let holding = |node_map_version, pairs: &[u32]| {
+        let details = ClusterDetails {
+            quarantine: Some(dsi_api::v1::QuarantinedZones {
+                version: node_map_version,
+                pairs: pairs.to_vec(),
+            }),
+            ..ClusterDetails::default()
+        };
+        let revocations = Revocations {
+            node_map_version,
+            signed_details: details.encode_to_vec(),
+            ..Revocations::default()
+        };
+        NewerState::new(revocations, Vec::new())
+    };
+    let version = backup.node_map_version();
+    let state = restored(
+        &backup,
+        NOW,
+        &[
+            holding(version, &[9, 0]),
+            holding(version + 1, &[10, 0, 11, 2, 11, 3]),
+        ],
+    );
+    let zones = state.zone_quarantines().message().unwrap();
+    assert_eq!(zones.pairs, [10, 0, 11, 2, 11, 3]);
+    assert!((state.restored()..=state.node_map_version()).contains(&zones.version));
+}
