@@ -35,11 +35,12 @@ impl Administrator {
         administrator
     }
 
-    /// Creates a join token for this administrator.
+    /// Creates a join token for this administrator. Further options may follow the roles.
     fn token(&self, world: &World, name: &str, roles: &str) -> String {
         let token = self.directory.path().join("token").display().to_string();
+        let add = ["admin", "add", name, "--out", &token, "--role"];
         world
-            .dsictl(&["admin", "add", name, "--role", roles, "--out", &token])
+            .dsictl(&Vec::from_iter(add.into_iter().chain(roles.split(' '))))
             .ends(0);
         token
     }

@@ -35,6 +35,7 @@ mod lockout;
 mod net;
 mod node_limits;
 mod nodes;
+mod operators;
 mod paging;
 mod pkcs11;
 mod pools;

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `dsictl ui` against a real server: its access control over HTTP, and its page in headless Chromium.
 
-mod browser;
+pub mod browser;
 mod clusters;
 
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::TcpStream,
+    path::Path,
     process::Stdio,
 };
 
@@ -18,17 +19,21 @@ use self::browser::Browser;
 use crate::common::{command, world::World};
 
 /// A running `dsictl ui`.
-struct Ui {
+pub struct Ui {
     _process: Killed,
-    url: String,
+    pub url: String,
     address: String,
     token: String,
 }
 
 impl Ui {
     fn start(cluster: &Cluster) -> Self {
+        Self::with_profile(&cluster.profile_directory)
+    }
+
+    pub fn with_profile(profile: &Path) -> Self {
         let mut process = command(&["--json", "ui"])
-            .env("DSI_PROFILE", &cluster.profile_directory)
+            .env("DSI_PROFILE", profile)
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -66,12 +71,12 @@ impl Ui {
         )
     }
 
-    fn origin(&self) -> String {
+    pub fn origin(&self) -> String {
         format!("http://{}/", self.address)
     }
 }
 
-fn refresh(browser: &mut Browser) {
+pub fn refresh(browser: &mut Browser) {
     browser.eval("import('/app.js').then(app => app.refresh())");
 }
 

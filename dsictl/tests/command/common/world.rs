@@ -137,6 +137,10 @@ pub struct Manager {
     /// The connection that carries the stream.
     pub channel: tonic::transport::Channel,
     pub processes: watch::Sender<Vec<v1::ProcessContext>>,
+    /// The pairs of the last `QuarantinedZones`.
+    pub quarantined: watch::Receiver<Vec<u32>>,
+    /// What the manager connects with.
+    identity: (JoinToken, v1::JoinResponse, String),
     stop: CancellationToken,
     batches: AtomicU64,
     /// The last audit batch that the server has acknowledged.
@@ -219,6 +223,38 @@ impl Manager {
         temper: Temper,
         image_format: u32,
     ) -> Self {
+        Self::open_in_boot(token, (joined, key), temper, image_format, "first").await
+    }
+
+    /// Goes offline, waits until the server has noticed, runs `between`, and connects again in the boot with this id.
+    pub fn restart(self, world: &World, boot_id: &str, between: impl FnOnce()) -> Self {
+        let (token, joined, key) = self.identity.clone();
+        drop(self);
+        world.poll(&["--json", "node", "list"], |run| {
+            let nodes = run.json()["nodes"].as_array().unwrap().clone();
+            nodes
+                .iter()
+                .any(|node| node["name"] == *token.name && node["connected"] == false)
+        });
+        between();
+        let key = PrivateKey::from_pem(key.as_bytes()).unwrap();
+        world.runtime.block_on(Self::open_in_boot(
+            token,
+            (joined, key),
+            Temper::Willing,
+            dsi_engine::image::FORMAT,
+            boot_id,
+        ))
+    }
+
+    async fn open_in_boot(
+        token: JoinToken,
+        (joined, key): (v1::JoinResponse, PrivateKey),
+        temper: Temper,
+        image_format: u32,
+        boot_id: &str,
+    ) -> Self {
+        let identity = (token.clone(), joined.clone(), key.to_pem().to_string());
         let own = Some(OwnCredentials {
             certificate_der: joined.certificate_der,
             key,
@@ -233,6 +269,7 @@ impl Manager {
             protocol: dsi_api::PROTOCOL,
             software_version: env!("CARGO_PKG_VERSION").into(),
             image_format,
+            boot_id: boot_id.to_owned(),
             ..v1::Hello::default()
         };
         out.send(FromManager {
@@ -249,6 +286,7 @@ impl Manager {
         let stop = CancellationToken::new();
         let (answers, stopped) = (out.clone(), stop.clone());
         let (mapped, map) = watch::channel(v1::NodeMap::default());
+        let (set_quarantined, quarantined) = watch::channel(Vec::new());
         let (acknowledge, acknowledged) = watch::channel(0);
         let (checked, checks) = std::sync::mpsc::channel();
         let (processes, running) = watch::channel(Vec::new());
@@ -263,7 +301,18 @@ impl Manager {
                     return;
                 };
                 match &order {
-                    to_manager::Body::Peers(peers) => mapped.send_modify(|map| update(map, peers)),
+                    to_manager::Body::Peers(peers) => {
+                        mapped.send_modify(|map| update(map, peers));
+                        if let Some(zones) = peers.quarantine.clone() {
+                            let version = zones.version;
+                            set_quarantined.send_replace(zones.pairs);
+                            let body = Some(Body::Quarantine(v1::QuarantineReport {
+                                version,
+                                ..Default::default()
+                            }));
+                            let _ = answers.send(FromManager { body }).await;
+                        }
+                    }
                     to_manager::Body::AuditTaken(taken) => _ = acknowledge.send(taken.sequence),
                     to_manager::Body::PathCheck(check) => drop(checked.send(check.clone())),
                     to_manager::Body::Heartbeat(beat) => {
@@ -302,6 +351,8 @@ impl Manager {
             out,
             channel,
             processes,
+            quarantined,
+            identity,
             stop,
             batches: AtomicU64::new(0),
             acknowledged,
@@ -456,7 +507,9 @@ impl Temper {
             (Self::Refusing, to_manager::Body::Signers(_)) => return false,
             (_, to_manager::Body::Peers(peers)) => {
                 state.node_map_version = peers.map().unwrap().version;
-                state.mode = "no-policy".to_owned();
+                if state.policy_version == 0 {
+                    state.mode = "no-policy".to_owned();
+                }
                 for keys in peers.keys.iter().filter(|_| self == Self::Willing) {
                     state.newest_key_epoch = keys.epoch.max(state.newest_key_epoch);
                     if keys.active {

@@ -97,6 +97,10 @@ impl Browser {
         for domain in ["Log", "Network", "Runtime"] {
             self.call(&format!("{domain}.enable"), json!({}));
         }
+        self.resize(width, height);
+    }
+
+    pub fn resize(&mut self, width: u32, height: u32) {
         let size =
             json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
         self.call("Emulation.setDeviceMetricsOverride", size);
