@@ -279,6 +279,7 @@ impl Manager {
         }
         let (mut reports, mut requested) = (Some(self.reports()), None::<Instant>);
 
+        let mut quarantine = v1::QuarantineReport::default();
         let mut state = v1::State {
             policy_version: self.policy,
             mode: "enforcing".into(),
@@ -304,6 +305,10 @@ impl Manager {
                     peers: Some(peers), ..
                 } => {
                     let before = state.clone();
+                    let version = peers.quarantine.as_ref().map_or(0, |zones| zones.version);
+                    if std::mem::replace(&mut quarantine.version, version) != version {
+                        say(from_manager::Body::Quarantine(quarantine.clone())).await?;
+                    }
                     self.view.take(peers, &self.shared.inflated, &mut state)?;
                     if let Some(at) = requested.take_if(|_| self.view.is_answered()) {
                         self.shared.waits.lock().push(at.elapsed());

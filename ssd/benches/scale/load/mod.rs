@@ -161,6 +161,27 @@ async fn quarantine(
     Err("the quarantine has not reached all managers".into())
 }
 
+/// Quarantines a zone and restores it. Returns the time until 99 % of `managers` managers report the quarantine.
+async fn quarantine_zone(profile: &Profile, managers: usize) -> Result<Duration, Failure> {
+    let mut admin = AdminClient::new(profile.connect().await?);
+    let request = dsi_api::v1::ZoneQuarantineRequest {
+        zones: "z0".into(),
+        nodes: Vec::new(),
+        reason: "benchmark".into(),
+    };
+    let began = Instant::now();
+    let mut took = None;
+    let mut progress = admin.quarantine_zones(request.clone()).await?.into_inner();
+    while let Some(progress) = progress.message().await? {
+        if 100 * progress.done.len() >= 99 * managers {
+            took.get_or_insert_with(|| began.elapsed());
+        }
+    }
+    let mut progress = admin.restore_zones(request).await?.into_inner();
+    while progress.message().await?.is_some() {}
+    Ok(took.ok_or("the zone's quarantine has not reached 99 % of the managers")?)
+}
+
 /// Rotates the label keys, and waits until `managers` managers send with the new keys. With `doomed`, it kills the leader
 /// once a tenth of them verify the keys, and follows the rotation on the next.
 async fn rotate(
@@ -434,6 +455,20 @@ pub async fn measure(load: &Load, log: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     times.sort();
     let median = times.get(times.len() / 2);
     figures.extend(median.map(|time| ("quarantine: refused by all, ms", 1e3 * time.as_secs_f64())));
+
+    log("a zone is put in quarantine, and restored");
+    times.clear();
+    for _ in 0..load.changes {
+        times.push(quarantine_zone(&profile, wanted).await?);
+    }
+    times.sort();
+    let median = times.get(times.len() / 2);
+    figures.extend(median.map(|time| {
+        (
+            "zone quarantine: 99 % have it, ms",
+            1e3 * time.as_secs_f64(),
+        )
+    }));
 
     log("the keys are rotated");
     server.check(&profile).await?;

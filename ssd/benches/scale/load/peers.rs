@@ -35,6 +35,8 @@ pub struct Peers {
     deflated_nodes: Bytes,
     #[prost(message, repeated, tag = "10")]
     tunnels: Vec<Entry>,
+    #[prost(message, optional, tag = "12")]
+    pub quarantine: Option<v1::QuarantinedZones>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
