@@ -32,8 +32,7 @@ fn basis(state: &NodeState) -> Option<(u64, u64, Option<u64>)> {
     let quarantine = &state.peers.as_ref()?.map.quarantine;
     let policy = state.policy.as_ref().map(|policy| policy.version());
     let is_loaded = state.has_loaded_peers || state.loaded_version >= quarantine.version;
-    Some((state.module?, quarantine.version, policy))
-        .filter(|_| is_loaded && quarantine.version > 0)
+    (is_loaded && quarantine.version > 0).then_some((state.module?, quarantine.version, policy))
 }
 
 impl Quarantine {
@@ -108,6 +107,8 @@ fn pass(
         })
     };
     tasks.retain(|task| zones.contains(&task.scid) || zones.contains(&class_of(task.scid)));
+    // Only whole processes can be frozen. The module still cuts off a single thread of another zone's process.
+    tasks.retain(|task| !(access.is_local() && freezer::is_thread(task.pid)));
     let mut counts = HashMap::new();
     for task in &tasks {
         *counts.entry(task.scid).or_default() += 1;

@@ -3,8 +3,10 @@
 //! unit or container, and the other processes there go on.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
@@ -24,7 +26,7 @@ pub(super) enum FreezeError {
     NoCgroups,
     #[error("cannot freeze process {0} of a quarantined zone: {1}")]
     Freeze(u32, io::Error),
-    #[error("cannot thaw the processes in {}: {1}", .0.display())]
+    #[error("cannot thaw the processes in {path}: {1}", path = .0.display())]
     Thaw(PathBuf, io::Error),
 }
 
@@ -63,6 +65,14 @@ impl Freezer {
     }
 }
 
+/// Whether this is the id of a thread other than the first of its process.
+pub(super) fn is_thread(pid: u32) -> bool {
+    let status = fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
+    let mut lines = status.split(|byte| *byte == b'\n');
+    let process = lines.find_map(|line| line.strip_prefix(b"Tgid:\t"));
+    process.is_some_and(|process| process != pid.to_string().as_bytes())
+}
+
 /// Whether an error means that a process or a cgroup no longer exists.
 fn is_gone(error: &io::Error) -> bool {
     error.kind() == ErrorKind::NotFound
@@ -90,27 +100,22 @@ fn search(root: &Path) -> BTreeSet<PathBuf> {
 
 /// Freezes a process, and returns its frozen cgroup.
 fn freeze(root: &Path, pid: u32) -> io::Result<PathBuf> {
-    use std::os::unix::ffi::OsStrExt as _;
     let lines = fs::read(format!("/proc/{pid}/cgroup"))?;
     let own = lines
         .split(|byte| *byte == b'\n')
         .find_map(|line| line.strip_prefix(b"0::/"));
-    let own = root.join(std::ffi::OsStr::from_bytes(
-        own.ok_or(ErrorKind::Unsupported)?,
-    ));
-    // A process with a delegated cgroup can give it this name itself, so that is frozen too.
-    let frozen = if own.ends_with(FROZEN) {
-        own
-    } else {
-        own.join(FROZEN)
-    };
-    fs::create_dir(&frozen).or_else(|error| {
-        if error.kind() == ErrorKind::AlreadyExists {
-            Ok(())
-        } else {
-            Err(error)
-        }
-    })?;
+    let own = root.join(OsStr::from_bytes(own.ok_or(ErrorKind::Unsupported)?));
+    // Moving a process delays every fork on the machine, so one that is already there is not moved again. A process with a
+    // delegated cgroup can give it this name itself, so the cgroup is frozen in any case.
+    if own.ends_with(FROZEN) {
+        fs::write(own.join("cgroup.freeze"), "1")?;
+        return Ok(own);
+    }
+    let frozen = own.join(FROZEN);
+    match fs::create_dir(&frozen) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
+    }
     fs::write(frozen.join("cgroup.freeze"), "1")?;
     fs::write(frozen.join("cgroup.procs"), pid.to_string())?;
     Ok(frozen)
