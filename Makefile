@@ -16,8 +16,8 @@ export DSI_CACHE
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(MAKEFILE_LIST))
 
 # These targets only run long QEMU suites, one after the other: those in `suites`, or else the one named after the target.
-$(addprefix check-,ansible boot confinement containers dkms dkms-amd64 docker first-month fleet hosting kubernetes posix programs recovery resolvers \
-  rpm sctp selftests selinux services year) $(addprefix bench-,containers joins wire): setup
+$(addprefix check-,ansible boot confinement containers dkms dkms-amd64 docker first-month fleet hosting kubernetes posix programs quarantine recovery \
+  resolvers rpm sctp selftests selinux services year) $(addprefix bench-,containers joins wire): setup
 	@for suite in $(suites); do $(LONG) FILTER=$$suite/ scripts/check qemu || exit; done
 suites = $(@:check-%=%)
 
@@ -133,6 +133,8 @@ check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of 
 	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::tests::schedules --nocapture
 
 check-hosting: ## try every way into a customer's account against its own and a neighbour's files and services
+
+check-quarantine: ## quarantine a customer on two full machines under traffic, and restore them
 
 check-recovery: ## lose the server of three full machines under traffic, and recover it with the recovery code
 

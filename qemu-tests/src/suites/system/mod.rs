@@ -20,6 +20,7 @@ pub mod kubernetes;
 pub mod module;
 mod nginx_token;
 pub mod programs;
+pub mod quarantine;
 pub mod recovery;
 pub mod replacement;
 pub mod resolvers;
