@@ -190,3 +190,21 @@ fn mistakes_are_explained() {
         shows(&test(line, HOSTING).ends(2).stderr, &[part]);
     }
 }
+
+#[test]
+fn group_of_all_customers_does_not_hide_a_new_chain_between_them() {
+    let policy = |rule: &str| {
+        format!(
+            r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+                <zone name="a" ScID="10"/><zone name="b" ScID="11"/>
+                <group name="all">a b</group><group name="alpha">a</group><group name="beta">b</group>{rule}
+            </DSP>"#
+        )
+    };
+    let policies = [policy(""), policy(r#"<allow from="a" to="b" tcp="80"/>"#)];
+    let run = crate::common::run_with_files(&["policy", "diff"], &[&policies[0], &policies[1]]);
+    assert!(
+        run.stdout.contains("new chain between operators"),
+        "{run:?}"
+    );
+}

@@ -112,8 +112,12 @@ impl Writer<'_> {
     fn access(&mut self, access: &Access) -> String {
         // Networks and host names belong to the zones at the other end.
         let is_own = |peers: &Peers| {
-            let zones = peers.zones.as_ref().map(|zones| self.names.with_accounts(zones));
-            self.is_whole || zones.is_some_and(|zones| !self.scope.own.intersection(&zones).is_empty())
+            let zones = peers
+                .zones
+                .as_ref()
+                .map(|zones| self.names.with_accounts(zones));
+            self.is_whole
+                || zones.is_some_and(|zones| !self.scope.own.intersection(&zones).is_empty())
         };
         let (is_client, is_server) = (is_own(&access.from), is_own(&access.to));
         let from = self.peers(&access.from, is_server);

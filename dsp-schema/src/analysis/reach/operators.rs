@@ -22,7 +22,8 @@ pub struct Operator {
 }
 
 impl Compiled {
-    /// The operators: each `<include>`, each class, and each group that overlaps no earlier operator.
+    /// The operators: each `<include>`, each class, and each group that overlaps no earlier operator. A group that
+    /// contains two separate groups, such as one of all customers, is none.
     pub fn operators(&self) -> Vec<Operator> {
         let model = &self.model;
         let declared = Zones::of(
@@ -46,9 +47,25 @@ impl Compiled {
         let classes = self.meta.accounts().ranges().map(|range| range.class());
         let classes =
             classes.map(|class| (self.names.spell_context(class.0), Zones::one(class), true));
+        let sizes = Vec::from_iter(model.groups.iter().map(|group| group.members.count()));
+        let joins_groups = |outer: &Zones| {
+            let size = outer.count();
+            let smaller = model
+                .groups
+                .iter()
+                .zip(&sizes)
+                .filter(|(_, other)| (1..size).contains(*other));
+            let mut inner = smaller
+                .map(|(group, _)| &group.members)
+                .filter(|members| outer.covers(members));
+            inner
+                .next()
+                .is_some_and(|first| inner.any(|other| first.intersection(other).is_empty()))
+        };
         let groups = model
             .groups
             .iter()
+            .filter(|group| !joins_groups(&group.members))
             .map(|group| (group.name.clone(), group.members.clone(), false));
         let mut taken = BTreeSet::from([ScId::DEFAULT]);
         let operators = parts
