@@ -21,6 +21,7 @@ mod network;
 mod observe;
 pub mod peers;
 pub mod preflight;
+mod quarantine;
 pub mod runtime;
 pub mod store;
 mod system;

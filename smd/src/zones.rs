@@ -1,5 +1,4 @@
 //! Puts processes and containers into their zones, and reports those that are outside them.
 
 pub(crate) mod containers;
-pub(crate) mod quarantine;
 pub mod scan;

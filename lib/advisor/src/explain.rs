@@ -16,10 +16,10 @@ use std::collections::BTreeMap;
 use dsi_engine::{Phase, Reason, text::escape_unprintable};
 use dsp_schema::{
     Names,
-    policy::View,
     analysis::{
         Answer, Case, Finding, Obstacle, ProposalError, ProtocolQuestion, Question, Step, When,
     },
+    policy::View,
 };
 
 use self::report::{Decision, End, ProposedRules, Why};
@@ -184,12 +184,19 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
 
 /// The rule that the kernel has named, as far as a limited administrator may see it.
 fn viewed_decision(refusal: &Denial, view: &View) -> Option<Decision> {
-    let rule = view.rules.get(&refusal.rule).map_or("a rule of other zones", String::as_str);
+    let rule = view
+        .rules
+        .get(&refusal.rule)
+        .map_or("a rule of other zones", String::as_str);
     let policy = format!("policy {}", refusal.policy_version);
     (refusal.rule != 0).then(|| Decision {
         text: format!("{policy}: {rule}"),
         policy,
-        mode: if refusal.enforced { "enforcing" } else { "permissive" },
+        mode: if refusal.enforced {
+            "enforcing"
+        } else {
+            "permissive"
+        },
         allowed: refusal.is_staged(),
         rule: None,
         is_reply: false,
@@ -489,6 +496,7 @@ mod tests {
         };
         let policies = Context {
             newest: Some(asked()),
+            view: None,
             versions: BTreeMap::from([(3, Ok(asked()))]),
             nodes: BTreeMap::from([(2, "colby".to_owned())]),
             phases: BTreeMap::new(),

@@ -228,7 +228,11 @@ pub enum BadLimit {
 pub fn check_limit(roles: &BTreeSet<Role>, zones: &[String]) -> Result<(), BadLimit> {
     let is_in_name = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
     // A ScID is no name, because it can pass to another operator.
-    let is_name = |name: &str| (1..=128).contains(&name.len()) && name.chars().all(is_in_name) && name.parse::<u32>().is_err();
+    let is_name = |name: &str| {
+        (1..=128).contains(&name.len())
+            && name.chars().all(is_in_name)
+            && name.parse::<u32>().is_err()
+    };
     if let Some(name) = zones.iter().find(|name| !is_name(name)) {
         return Err(BadLimit::Name(name.chars().take(128).collect()));
     }

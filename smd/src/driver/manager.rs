@@ -26,6 +26,7 @@ use crate::network::interfaces::Watcher;
 use crate::network::pods::{Keeper, Pods};
 use crate::observe::audit::{Collector, Limits, Listener};
 use crate::observe::inspection::Inspector;
+use crate::quarantine::Quarantine;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::service_link::ServiceLinks;
 use crate::runtime::supervisor::{Service, ServiceHandle};
@@ -33,7 +34,6 @@ use crate::runtime::time::{Clock, MonotonicClock, Now, Timing};
 use crate::store::at_risk::AtRisk;
 use crate::store::directory::Directory;
 use crate::zone_identity::{Dependencies, Workload};
-use crate::zones::quarantine::Quarantine;
 use crate::zones::scan::Scanner;
 
 /// Why a manager could not start.

@@ -133,6 +133,7 @@ async fn receivers_get_every_record_across_their_outage_and_a_change_of_leader()
     let request = v1::SetRolesRequest {
         name: "anna".into(),
         roles: roles.map(String::from).into(),
+        ..Default::default()
     };
     cluster.admin().await.set_roles(request).await.unwrap();
     let mut others = [

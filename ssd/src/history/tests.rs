@@ -57,6 +57,7 @@ impl Server {
     fn query(&self, filter: FlowFilter, limit: usize, merge: bool) -> QueryFlowsResponse {
         let query = Query {
             filter: Filter::new(&filter).unwrap(),
+            zones: None,
             limit,
             merge_nodes: merge,
             merge_addresses: merge,

@@ -424,6 +424,7 @@ mod tests {
             expires_unix_ms: 10,
             created_by: created_by.into(),
             now_unix_ms: 1,
+            zones: Vec::new(),
         }
     }
 
@@ -494,6 +495,7 @@ mod tests {
         let demote = |name: &str| AdministratorsCommand::SetRoles {
             name: name.into(),
             roles: [Role::Policy].into(),
+            zones: None,
         };
         let one = run(
             &founded(),
@@ -509,6 +511,7 @@ mod tests {
         let promote = AdministratorsCommand::SetRoles {
             name: "bert".into(),
             roles: [Role::SecurityOfficer].into(),
+            zones: None,
         };
         let two = run(&one, [promote]);
         run(&two, [demote("anna"), remove("anna")]);
