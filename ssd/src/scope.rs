@@ -19,6 +19,7 @@ use tonic::Request;
 
 use self::origins::Origins;
 pub(crate) use self::redact::Redact;
+use crate::history::Scopes;
 use crate::store::Store;
 
 /// The most limits, and the most policy versions of each, that are cached.
@@ -134,12 +135,6 @@ impl Limit {
         scope
     }
 
-    /// The same for a thread outside the runtime.
-    pub(crate) fn scope_blocking(&self, version: u64) -> Arc<Scope> {
-        self.known(version)
-            .unwrap_or_else(|| self.runtime.block_on(self.scope(version)))
-    }
-
     /// The scope under the active policy.
     pub(crate) async fn current(&self) -> Arc<Scope> {
         let version = self.store.state().newest_policy();
@@ -168,5 +163,12 @@ impl Limit {
             .into_iter()
             .filter_map(|record| record.redact(&scope))
             .collect()
+    }
+}
+
+impl Scopes for Limit {
+    fn scope_blocking(&self, version: u64) -> Arc<Scope> {
+        self.known(version)
+            .unwrap_or_else(|| self.runtime.block_on(self.scope(version)))
     }
 }

@@ -197,7 +197,8 @@ fn group_of_all_customers_does_not_hide_a_new_chain_between_them() {
         format!(
             r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
                 <zone name="a" ScID="10"/><zone name="b" ScID="11"/>
-                <group name="all">a b</group><group name="alpha">a</group><group name="beta">b</group>{rule}
+                <contexts><group name="all">a b</group><group name="alpha">a</group><group name="beta">b</group></contexts>
+                {rule}
             </DSP>"#
         )
     };

@@ -75,7 +75,7 @@ impl Flows for FlowsService {
         let zones = Limit::of(&request);
         let request = request.into_inner();
         let query = Query {
-            zones,
+            zones: zones.map(|limit| limit as _),
             filter: checked(&request.filter.unwrap_or_default())?,
             limit: request.limit as usize,
             merge_nodes: request.merge_nodes,

@@ -50,7 +50,7 @@ pub(crate) use self::block::{Loss, Origin};
 use self::facts::Kind;
 use self::file::{Heads, Snapshot};
 pub(crate) use self::filter::Filter;
-pub(crate) use self::query::Query;
+pub(crate) use self::query::{Query, Scopes};
 pub(crate) use self::reader::{Page, Position};
 use self::replication::Copies;
 pub(crate) use self::replication::Progress;

@@ -14,7 +14,6 @@ use super::file::{Block, Snapshot};
 use super::filter::Filter;
 use super::rollup::{Entry, Rollup, UsableRollups};
 use super::row::{Key, Row, Sum};
-use crate::scope::Limit;
 
 /// The most flows in a response, which is then under 8 MiB.
 const MAX_FLOWS: usize = 50_000;
@@ -29,6 +28,12 @@ const WORKERS: usize = 2;
 const PARCEL: u32 = 4096;
 const PARCELS: usize = 8;
 
+/// What a limited administrator may see.
+pub(crate) trait Scopes: std::fmt::Debug + Send + Sync {
+    /// The scope under a policy version. This call blocks the thread.
+    fn scope_blocking(&self, version: u64) -> Arc<Scope>;
+}
+
 /// Which flows to sum up, and how.
 #[derive(Debug)]
 pub(crate) struct Query {
@@ -38,7 +43,7 @@ pub(crate) struct Query {
     pub(crate) merge_nodes: bool,
     pub(crate) merge_addresses: bool,
     /// The zones that the caller is limited to.
-    pub(crate) zones: Option<Arc<Limit>>,
+    pub(crate) zones: Option<Arc<dyn Scopes>>,
 }
 
 /// The sums of flows that one worker thread of a query has computed.

@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 use super::progress::ResponseStream;
 use super::service::AdminService;
 use crate::audit::{HistoryError, TooManyReaders};
+use crate::history::Scopes as _;
 use crate::scope::{Limit, Redact as _};
 use crate::store::Store;
 
