@@ -313,7 +313,10 @@ fn restore(cluster: &mut Cluster) -> TestResult {
     until("anna's writer", || Ok(written(colby, "anna")? > before))?;
     for node in [munster, colby] {
         wait_states(node, RUNNING)?;
-        let left = run(node, "find /sys/fs/cgroup -name dsi-quarantine || true")?;
+        let left = run(
+            node,
+            "find /sys/fs/cgroup -ignore_readdir_race -name dsi-quarantine",
+        )?;
         check_eq!(left.stdout, "", "the frozen cgroups");
     }
     // This Redis has not been restarted, so it still has the count.
