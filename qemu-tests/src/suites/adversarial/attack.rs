@@ -444,8 +444,8 @@ fn claims(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
-/// As [`TOLD`], of the events of one second.
-const EVENTS: usize = 2 * 200;
+/// As [`TOLD`], of the events of one second: 200, and as many again for the first denial of each access.
+const EVENTS: usize = 2 * (200 + 200);
 
 /// Prints each event's sender's node and time, read by the kernel's own client.
 const LISTENER: &str = "
