@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use dsi_advisor::time::moment_ms;
 use dsi_api::journal::{self, Entry, Head, JournalError};
 use dsi_api::v1;
+use dsi_engine::text::escape_unprintable;
 use dsi_storage::files;
 use serde::Serialize;
 
@@ -98,10 +99,10 @@ impl Report for Shown {
             act.does
         )?;
         for (name, value) in &act.with {
-            write!(out, " {name}={}", value.escape_debug())?;
+            write!(out, " {name}={}", escape_unprintable(value))?;
         }
         match refused {
-            Some(why) => writeln!(out, "  refused: {}", why.escape_debug()),
+            Some(why) => writeln!(out, "  refused: {}", escape_unprintable(why)),
             None => writeln!(out),
         }
     }
@@ -220,4 +221,25 @@ fn read_head(file: &Path) -> Result<Option<Head>, Failure> {
         file: file.to_owned(),
         source,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entry_keeps_its_quotes_and_stays_on_one_line() {
+        let text = "Anna's \"fix\"\n2\u{202e}";
+        let entry = Entry {
+            act: journal::Act::default().with_argument("comment", text),
+            refused: Some(text.to_owned()),
+            ..Entry::default()
+        };
+        let mut line = Vec::new();
+        Shown(entry).text(&mut line).unwrap();
+        let line = String::from_utf8(line).unwrap();
+        let shown = r#"Anna's "fix"\n2\u{202e}"#;
+        let end = format!(" comment={shown}  refused: {shown}\n");
+        assert!(line.ends_with(&end), "{line}");
+    }
 }
