@@ -21,6 +21,19 @@ impl Staged {
 }
 
 #[test]
+fn the_manuals_first_provider_needs_only_standard_scopes_and_its_exact_redirect_uri() {
+    let manual = include_str!("../../../../docs/operate/logins.md");
+    let (steps, rest) = manual.split_once("```toml").unwrap();
+    let (example, _) = rest.split_once("```").unwrap();
+    let registered = steps.split('`').find(|text| text.starts_with("http://"));
+    let staged = Staged::start();
+    let scopes = ["openid", "email", "profile"];
+    staged.set(json!({"client": {"redirect_uri": registered.unwrap(), "scopes": scopes}}));
+    let example = example.replace("id.example.com", "id.example.test");
+    staged.set_provider("corp", &example).ends(0);
+}
+
+#[test]
 fn provider_set_names_what_the_provider_refuses() {
     let staged = Staged::start();
     let default = "http://127.0.0.1:8250/callback";
