@@ -42,7 +42,8 @@ const MAX_REPLY: usize = 256 << 10;
 
 const SOCKS_PORT: u16 = 1080;
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+/// A connection, with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
@@ -131,22 +132,9 @@ impl Web {
     async fn round_trip(&self, request: Request<Vec<u8>>) -> io::Result<Response<Vec<u8>>> {
         let uri = request.uri().clone();
         let mut request = for_origin(request).map_err(io::Error::other)?;
-        let proxy = self.proxies.as_ref().map(|proxies| proxies.select(&uri));
-        let stream = match proxy.transpose()?.flatten() {
+        let stream = match self.connect_by_proxy(&uri, &mut request).await? {
+            Some(stream) => self.secure(&uri, stream).await?,
             None => self.connect_directly(&uri).await?,
-            // Proxies usually refuse a tunnel to port 80, and forward the request instead.
-            Some(proxy) if uri.scheme_str() == Some("http") && !is_socks(proxy.uri()) => {
-                *request.uri_mut() = uri;
-                if let Some(credentials) = proxy.basic_auth() {
-                    let headers = request.headers_mut();
-                    headers.insert(PROXY_AUTHORIZATION, credentials.clone());
-                }
-                self.connect_directly(proxy.uri()).await?
-            }
-            Some(proxy) => {
-                let stream = self.tunnel(&proxy, uri.clone()).await?;
-                self.secure(&uri, stream).await?
-            }
         };
         let reply = dsi_transport::http::exchange(stream, request.map(Into::into), MAX_REPLY).await;
         let (head, body) = reply.map_err(io::Error::other)?.into_parts();
@@ -154,6 +142,32 @@ impl Web {
             head,
             body.map_err(io::Error::other)?.into(),
         ))
+    }
+
+    /// Connects through the proxy for a URL, and adapts the request to it; `None` if no proxy applies. The caller adds TLS
+    /// for the URL's host.
+    ///
+    /// # Errors
+    /// The proxy's variable is invalid, or the proxy is unreachable or refuses the tunnel.
+    pub async fn connect_by_proxy<B>(
+        &self,
+        uri: &Uri,
+        request: &mut Request<B>,
+    ) -> io::Result<Option<Box<dyn Stream>>> {
+        let proxy = self.proxies.as_ref().map(|proxies| proxies.select(uri));
+        let Some(proxy) = proxy.transpose()?.flatten() else {
+            return Ok(None);
+        };
+        if uri.scheme_str() != Some("http") || is_socks(proxy.uri()) {
+            return self.tunnel(&proxy, uri.clone()).await.map(Some);
+        }
+        // Proxies usually refuse a tunnel to port 80, and forward the request instead.
+        *request.uri_mut() = uri.clone();
+        if let Some(credentials) = proxy.basic_auth() {
+            let headers = request.headers_mut();
+            headers.insert(PROXY_AUTHORIZATION, credentials.clone());
+        }
+        self.connect_directly(proxy.uri()).await.map(Some)
     }
 
     /// Has a proxy connect to a URL's host. The future is boxed, because its callers could not otherwise be spawned.

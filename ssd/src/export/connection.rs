@@ -11,6 +11,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -31,9 +32,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a TLS handshake may take. A syslog receiver without TLS never answers.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(super) enum Connection {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+pub(super) enum Connection<S = TcpStream> {
+    Plain(S),
+    Tls(Box<TlsStream<S>>),
 }
 
 /// An endpoint whose TLS files are loaded.
@@ -60,12 +61,24 @@ impl Connector {
     }
 
     pub(super) async fn connect(&self) -> Result<Connection, ExportError> {
+        self.secure(self.connect_directly().await?).await
+    }
+
+    pub(super) async fn connect_directly(&self) -> Result<TcpStream, ExportError> {
         let tcp = self.connect_tcp().await.map_err(ExportError::Connect)?;
         tcp.set_nodelay(true)?;
+        Ok(tcp)
+    }
+
+    /// Adds TLS to a connection, if the endpoint has it.
+    pub(super) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> Result<Connection<S>, ExportError> {
         let Some((connector, name)) = &self.tls else {
-            return Ok(Connection::Plain(tcp));
+            return Ok(Connection::Plain(stream));
         };
-        let tls = tokio::time::timeout(HANDSHAKE_TIMEOUT, connector.connect(name.clone(), tcp));
+        let tls = tokio::time::timeout(HANDSHAKE_TIMEOUT, connector.connect(name.clone(), stream));
         let tls = tls.await.unwrap_or_else(|late| Err(late.into()));
         Ok(Connection::Tls(tls.map_err(ExportError::Handshake)?.into()))
     }

@@ -21,6 +21,8 @@ pub(super) enum ExportError {
     Journal(#[from] StoreError),
     #[error("cannot connect: {0}")]
     Connect(io::Error),
+    #[error("cannot connect through the proxy: {}; check the proxy, or add the receiver to NO_PROXY", with_causes(.0))]
+    Proxy(io::Error),
     #[error("TLS handshake failed: {}", tls::explain_handshake(.0))]
     Handshake(io::Error),
     #[error("{}", with_causes(.0))]

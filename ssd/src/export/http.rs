@@ -1,12 +1,14 @@
 //! HTTP/1.1 POST requests, each on its own connection.
 
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use dsi_engine::text::escape_unprintable;
+use dsi_signin::web::Web;
 use dsi_transport::http::exchange;
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, DATE, HOST, RETRY_AFTER, USER_AGENT};
-use hyper::{HeaderMap, Request};
+use hyper::{HeaderMap, Request, Uri};
 
 use super::connection::{Connection, Connector};
 use super::error::ExportError;
@@ -23,11 +25,14 @@ const MAX_QUOTED: usize = 300;
 
 const CHECK_DESTINATION: &str = "check `destination`";
 const CHECK_HEADERS: &str = "check the headers in `authorization_file`";
+const CHECK_PROXY: &str = "check the user and password in the proxy's URL";
 
 pub(super) struct HttpClient {
     connector: Connector,
     settings: HttpEndpoint,
     headers: HeaderMap,
+    /// Selects the proxy.
+    pub(super) web: Web,
 }
 
 impl HttpClient {
@@ -37,7 +42,22 @@ impl HttpClient {
             connector: Connector::load(&settings.endpoint)?,
             settings: settings.clone(),
             headers: headers.transpose()?.unwrap_or_default(),
+            // A proxy would connect to its own machine.
+            web: if is_loopback(&settings.endpoint.host) {
+                Web::default()
+            } else {
+                Web::from_environment()
+            },
         })
+    }
+
+    fn url(&self) -> Result<Uri, ExportError> {
+        let has_tls = self.settings.endpoint.tls.is_some();
+        let url = Uri::builder()
+            .scheme(if has_tls { "https" } else { "http" })
+            .authority(self.settings.authority.clone())
+            .path_and_query(self.settings.path.as_str());
+        url.build().map_err(|error| ExportError::Http(error.into()))
     }
 
     /// Returns the response's body, or a rejection if the request's content may be at fault.
@@ -56,7 +76,14 @@ impl HttpClient {
             .header(CONTENT_TYPE, content_type);
         let mut request = (request.body(body.into())).map_err(|it| ExportError::Http(it.into()))?;
         request.headers_mut().extend(self.headers.clone());
-        let response = match self.connector.connect().await? {
+        let proxied = self.web.connect_by_proxy(&self.url()?, &mut request).await;
+        let proxied = proxied.map_err(ExportError::Proxy)?;
+        let route = proxied.as_ref().map_or("", |_| " through the proxy");
+        let stream = match proxied {
+            Some(stream) => stream,
+            None => Box::new(self.connector.connect_directly().await?),
+        };
+        let response = match self.connector.secure(stream).await? {
             Connection::Plain(stream) => exchange(stream, request, MAX_RESPONSE).await,
             Connection::Tls(stream) => exchange(stream, request, MAX_RESPONSE).await,
         };
@@ -71,15 +98,16 @@ impl HttpClient {
             let content_type = head.headers.get(CONTENT_TYPE);
             let is_html = content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
             if is_html && body.trim_ascii_start().starts_with(b"<") {
-                let answer = format!("{status} with a web page");
+                let answer = format!("{status}{route} with a web page");
                 return Err(ExportError::Misdirected(answer, CHECK_DESTINATION));
             }
             return Ok(Ok(body));
         }
-        let reason = format!("{status}: {}", self.quote(&body));
+        let reason = format!("{status}{route}: {}", self.quote(&body));
         match status.as_u16() {
             408 | 429 | 502..=504 => Err(ExportError::Busy(reason, retry_after(&head.headers))),
-            401 | 407 => Err(ExportError::Misdirected(reason, CHECK_HEADERS)),
+            401 => Err(ExportError::Misdirected(reason, CHECK_HEADERS)),
+            407 => Err(ExportError::Misdirected(reason, CHECK_PROXY)),
             ..=399 | 404 | 405 | 415 => Err(ExportError::Misdirected(reason, CHECK_DESTINATION)),
             _ => Ok(Err(Rejection {
                 count: None,
@@ -94,6 +122,12 @@ impl HttpClient {
         let start: String = text.chars().take(MAX_QUOTED).collect();
         escape_unprintable(start.trim())
     }
+}
+
+fn is_loopback(host: &str) -> bool {
+    let address = host.parse::<IpAddr>();
+    host.eq_ignore_ascii_case("localhost")
+        || address.is_ok_and(|ip| ip.to_canonical().is_loopback())
 }
 
 /// The pause that a response asks for, in seconds or as a date by the receiver's clock.

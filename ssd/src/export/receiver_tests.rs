@@ -1,4 +1,4 @@
-//! Headers, pauses and TLS, with a receiver that gives one prepared answer.
+//! Headers, pauses, proxies and TLS, with a receiver that gives one prepared answer.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,6 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_signin::web::Web;
 use dsi_storage::files;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::pem::PemObject as _;
@@ -218,6 +219,54 @@ async fn certificate_is_accepted_by_its_ca_or_as_named_and_each_refusal_says_the
         };
         assert!(is_right, "{own:?}, {settings}: {error:?}");
     }
+}
+
+#[tokio::test]
+async fn tls_passes_through_a_proxy_and_each_refusal_names_the_proxy() {
+    let directory = certificates();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let send = async |scheme: &str, settings: &str| {
+        let config = load(&table("otlp", &format!("{scheme}://{address}"), settings)).unwrap();
+        let mut sink = Sink::load(&config.exports[0].destination).unwrap();
+        let Sink::Otlp(client) = &mut sink else {
+            panic!("the table is for OTLP");
+        };
+        client.web = Web::through(&format!("http://user:secret@{address}")).unwrap();
+        let sent = sink.send(BODY.into()).await;
+        sent.map(drop).map_err(|error| error.to_string())
+    };
+    let tunnel = async |status: &str| {
+        let (mut tcp, _) = listener.accept().await.unwrap();
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            assert_ne!(tcp.read_buf(&mut head).await.unwrap(), 0);
+        }
+        assert!(head.starts_with(format!("CONNECT {address} ").as_bytes()));
+        let response = format!("HTTP/1.1 {status}\r\n\r\n");
+        tcp.write_all(response.as_bytes()).await.unwrap();
+        tcp
+    };
+    let ca = format!("ca = {:?}", directory.path().join("own.pem"));
+    let receive = async {
+        let tls = acceptor(directory.path(), ["own", "own"], None);
+        answer(tls.accept(tunnel("200 OK").await).await.unwrap(), OK).await
+    };
+    let (sent, request) = tokio::join!(send("https", &ca), receive);
+    assert_eq!(sent, Ok(()));
+    assert!(request.starts_with("POST /v1/logs "), "{request}");
+    assert!(!request.contains("proxy-authorization"), "{request}");
+
+    let (sent, _) = tokio::join!(send("https", &ca), tunnel("403 Forbidden"));
+    let error = sent.unwrap_err();
+    assert!(error.contains("add the receiver to NO_PROXY"), "{error}");
+
+    let refuse = async { answer(listener.accept().await.unwrap().0, "407 No\r\n\r\n").await };
+    let (sent, request) = tokio::join!(send("http", ""), refuse);
+    assert!(request.contains("proxy-authorization: Basic "), "{request}");
+    let error = sent.unwrap_err();
+    assert!(error.contains("through the proxy"), "{error}");
+    assert!(error.contains("password in the proxy's URL"), "{error}");
 }
 
 #[test]

@@ -1,13 +1,16 @@
 //! The server as a process: what it reports to the service manager, how it stops, and its errors when it cannot start.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use dsi_api::v1::{self, enrolment_client::EnrolmentClient, sign_in_client::SignInClient};
-use dsi_testing::{Cluster, DEADLINE, Killed};
+use dsi_testing::{Cluster, DEADLINE, Killed, within};
 use rustix::process::Signal;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::net::TcpListener;
 
 use crate::SSD;
 
@@ -116,6 +119,47 @@ async fn anonymous_callers_cause_only_a_few_warnings() {
     for kind in ["node join", "server join", "administrator join", "login"] {
         let lines = log.matches(&format!("{kind} rejected")).count();
         assert!((1..CALLS / 2).contains(&lines), "{kind}: {log}");
+    }
+}
+
+#[tokio::test]
+async fn exporters_use_the_proxy_except_for_loopback_and_no_proxy() {
+    for exempt in ["other.test", "0.0.0.0"] {
+        // The listener is both the proxy and the receivers. 0.0.0.0 reaches it too, but is no loopback address.
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let cluster = Cluster::create();
+        let tables = [("a", "0.0.0.0"), ("b", "127.0.0.1"), ("c", "localhost")].map(|(name, host)| {
+            format!("[[export]]\nname = '{name}'\nkind = 'otlp'\ndestination = 'http://{host}:{port}/{name}'\n")
+        });
+        let config = cluster.first.directory.join(ssd::config::CONFIG);
+        std::fs::write(config, tables.concat()).unwrap();
+        let mut command = Command::new(SSD);
+        command
+            .arg(format!("--listen={}", cluster.first.address()))
+            .args(["--metrics=127.0.0.1:0", "--dir"])
+            .arg(&cluster.first.directory)
+            .env("http_proxy", format!("http://127.0.0.1:{port}"))
+            .env("NO_PROXY", exempt)
+            .env_remove("no_proxy")
+            .stderr(Stdio::null());
+        let _server = Killed::spawn(&mut command);
+        // The exporters send this action's journal entry.
+        cluster.token("munster").await;
+        let mut lines = BTreeSet::new();
+        within("each exporter sends a request", async {
+            while lines.len() < tables.len() {
+                let stream = BufReader::new(listener.accept().await.unwrap().0);
+                lines.extend(stream.lines().next_line().await.unwrap());
+            }
+        })
+        .await;
+        let first = match exempt {
+            "0.0.0.0" => "/a".to_owned(),
+            _ => format!("http://0.0.0.0:{port}/a"),
+        };
+        let expected = [first.as_str(), "/b", "/c"].map(|target| format!("POST {target} HTTP/1.1"));
+        assert_eq!(lines, BTreeSet::from(expected));
     }
 }
 
