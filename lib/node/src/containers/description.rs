@@ -92,7 +92,7 @@ pub(super) fn reference(given: &str, id: Option<&str>) -> String {
 pub(super) enum Digests {
     /// The engine's record of them is gone or unreadable.
     Unknown,
-    /// The image was built or loaded, and has only an ID. It may still be a copy of a registry's image of the same name.
+    /// The image was built or loaded, and has only an ID. It may still be a copy of a registry's image.
     OnlyId,
     Known,
 }
@@ -177,7 +177,9 @@ impl Found {
                 digests: &[image.digest],
                 ..*container
             };
-            let is_possible = self.digests == Digests::Unknown || !image.name.is_empty();
+            // A digest alone would refuse every image that was built on the node.
+            let has_name = !image.name.is_empty() || selector.name.contains(|c| c != '*');
+            let is_possible = self.digests == Digests::Unknown || has_name;
             if is_possible && selector.matches(&supposed) && zone(&supposed) != own_zone {
                 result = Err(cause.clone());
             }

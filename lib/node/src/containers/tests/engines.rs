@@ -234,6 +234,33 @@ fn docker_image_without_a_repository_digest_is_refused_if_one_may_select_it() {
 }
 
 #[test]
+fn loaded_docker_image_is_refused_only_in_a_container_that_is_selected_with_a_digest() {
+    let node = Node::new();
+    let references = json!({"Repositories": {"nginx": {"nginx:latest": digest(0xA)}}});
+    let path = format!("host{DATA}/image/overlay2/repositories.json");
+    node.write(&path, references);
+    // The second container was started from the image's ID.
+    for (number, image) in (10..).zip(["nginx".to_owned(), digest(0xA)]) {
+        let cgroup = scope("docker", number);
+        node.docker(number, DATA, "web", &image);
+        node.spawn(number + 10, contained(number, &cgroup));
+        let zone = |name: &str, image: &str| {
+            let selector = format!(r#"container="{name}" image="sha256"#);
+            let zones = pinning(image).replace(r#"image="sha256"#, &selector);
+            node.zone(number + 10, &cgroup, &zones)
+        };
+        for name in ["web", "w*"] {
+            let error = zone(name, &digest(0xB)).unwrap_err();
+            assert!(error.contains("built or loaded"), "{error}");
+            assert_eq!(zone(name, &digest(0xA)), Ok(Some(10)));
+        }
+        for name in ["db", "*"] {
+            assert_eq!(zone(name, &digest(0xB)), Ok(Some(20)), "{name}");
+        }
+    }
+}
+
+#[test]
 fn only_the_outermost_monitor_counts() {
     let node = Node::new();
     node.docker(10, DATA, "ci", "docker");
