@@ -190,7 +190,7 @@ impl Machine {
             Event::Disconnected(why) => self.disconnected(&why, now),
             Event::Received(message) => self.received(message, &mut actions),
             Event::Fetched(version, fetched) => self.fetched(version, fetched, &mut actions),
-            Event::Revoked(revocations) => self.revoked(revocations, &mut actions),
+            Event::Revoked(revocations, pods) => self.revoked(revocations, &pods, &mut actions),
             Event::ServersMoved => self.reconnect(&mut actions),
             Event::TrialStored(stored) => self.rollback_stored(stored),
             Event::Stored(kept, result) => self.stored(kept, result, now),

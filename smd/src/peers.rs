@@ -281,8 +281,12 @@ impl StoredPeers {
         Some(left)
     }
 
-    /// Like [`Self::without`], and blocks the addresses of those nodes until a server sends its own list.
-    pub(crate) fn blocking(&self, is_revoked: impl Fn(u32) -> bool) -> Option<Self> {
+    /// Like [`Self::without`], and blocks the addresses of those nodes and their `pods` until a server sends its own list.
+    pub(crate) fn blocking(
+        &self,
+        is_revoked: impl Fn(u32) -> bool,
+        pods: &[(IpAddr, u16)],
+    ) -> Option<Self> {
         let mut left = self.without(&is_revoked)?;
         let mut blocked = Vec::new();
         for node in self
@@ -303,6 +307,8 @@ impl StoredPeers {
         }
         // A module takes only the first ones of a long list.
         blocked.append(&mut left.blocked);
+        let pods = pods.iter().filter(|(_, snid)| is_revoked((*snid).into()));
+        blocked.extend(pods.map(|(address, _)| IpNet::from(*address).to_string()));
         left.blocked = blocked;
         Some(left)
     }
@@ -457,14 +463,16 @@ mod tests {
         };
         let mut stored = StoredPeers::default();
         stored.take(update.clone()).unwrap();
-        let mut left = stored.blocking(|snid| snid == 2).unwrap();
+        let pods = [1, 2].map(|snid| (IpAddr::from([192, 0, 2, 100 + snid]), snid.into()));
+        let mut left = stored.blocking(|snid| snid == 2, &pods).unwrap();
         assert_eq!(
             blocked(&left),
             [
                 "192.0.2.2/32",
                 "fe80::2/128",
                 "10.244.2.0/24",
-                "192.0.2.9/32"
+                "192.0.2.9/32",
+                "192.0.2.102/32"
             ]
         );
         left.take(update).unwrap();

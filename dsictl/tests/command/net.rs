@@ -433,6 +433,7 @@ fn check_prints_each_path_and_fails_if_one_has_failed() {
         mtu: 1420,
         sent: 20,
         lost: 1,
+        has_session: false,
     };
     let tunnelled = path(2, v1::PathState::Tunnelled, "labels are\n\x1bdropped");
     let paths = vec![tunnelled.clone()];

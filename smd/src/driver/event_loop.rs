@@ -120,7 +120,7 @@ impl<F: FnOnce()> Driver<F> {
                 Ok(()) = reloads.changed() => self.reload(reloads.borrow_and_update().clone()),
             };
             let event = match event {
-                Some(Event::Revoked(revocations)) => self.heard(revocations),
+                Some(Event::Revoked(revocations, _)) => self.heard(revocations),
                 other => other,
             };
             if let Some(event) = event {
@@ -240,7 +240,7 @@ impl<F: FnOnce()> Driver<F> {
                 self.metrics.adopted.inc_by(scanned.adopted);
                 Some(Event::Scanned(scanned))
             },
-            Some(revocations) = self.revoked.recv() => Some(Event::Revoked(revocations)),
+            Some(revocations) = self.revoked.recv() => Some(Event::Revoked(revocations, Vec::new())),
             Some(fetched) = self.fetching.1.join_next() => {
                 // A crash counts as a failed fetch, because reconnecting would only query the same relay again.
                 let fetched = fetched.unwrap_or_else(|_| Err("the task that fetches from the relay crashed".to_owned()));
@@ -268,7 +268,9 @@ impl<F: FnOnce()> Driver<F> {
             return Some(Event::ServersMoved);
         }
         // This node's own revocations may be newer than the backup, and the restored server has yet to get them.
-        (details.restored <= own.restored).then_some(Event::Revoked(revocations))
+        let pods = self.pods.table.borrow();
+        (details.restored <= own.restored)
+            .then(|| Event::Revoked(revocations, pods.entries().collect()))
     }
 
     pub(super) fn take(&mut self, event: Event) {

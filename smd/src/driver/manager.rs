@@ -172,6 +172,7 @@ impl Manager {
             Service::announce("quarantine", &driver.metrics).keep(move || quarantine.clone().run());
         let _boot = driver.start_boot_follower();
         let _perimeter = driver.start_perimeter();
+        let _pod_filter = driver.start_pod_filter();
         let _mesh = driver.start_mesh(self.config.subscribe());
         driver.start_metrics();
         driver.run(shutdown, reloads).await;

@@ -12,6 +12,7 @@ use crate::membership::cluster::gossip::Gossip;
 use crate::membership::cluster::relay::{Relay, RelayState};
 use crate::network::mesh::Mesh;
 use crate::network::perimeter::{self, Perimeter};
+use crate::network::pods::Filter;
 use crate::runtime::service_link::NodeState;
 use crate::runtime::supervisor::{Service, ServiceHandle};
 use crate::zone_identity::{Conditions, Workload};
@@ -59,6 +60,18 @@ impl<F: FnOnce()> Driver<F> {
             poll: self.gossip.pause,
         };
         Service::announce("perimeter", &self.metrics).keep(move || perimeter.clone().run())
+    }
+
+    pub(super) fn start_pod_filter(&self) -> ServiceHandle {
+        let filter = Filter::new(
+            self.gossip.node.snid,
+            self.pods.clone(),
+            self.links.link("pod-filter"),
+            self.directory.path(),
+            self.marker.as_ref().and_then(|marker| marker.parent()),
+            self.gossip.pause,
+        );
+        Service::announce("pod-filter", &self.metrics).keep(move || filter.clone().run())
     }
 
     pub(super) fn start_boot_follower(&self) -> Option<ServiceHandle> {

@@ -1,5 +1,6 @@
 //! The inputs and outputs of the state machine.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use dsi_api::v1::{self, ToManager};
@@ -33,8 +34,9 @@ pub(crate) enum Event {
     Received(ToManager),
     /// The result of fetching the policy of this version from the relay.
     Fetched(u64, Result<v1::PolicyBundle, String>),
-    /// Another manager has passed on revocations that a server has signed.
-    Revoked(v1::Revocations),
+    /// Another manager has passed on revocations that a server has signed. The list has the pods that this node knows,
+    /// each with its node.
+    Revoked(v1::Revocations, Vec<(IpAddr, u16)>),
     /// A restored server has replaced those that this node knew.
     ServersMoved,
     /// The result of writing a state file.

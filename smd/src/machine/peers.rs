@@ -1,6 +1,7 @@
 //! Changes to the node map and the keys: from a server, from gossiped revocations, and when the lease expires.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use dsi_api::v1;
@@ -81,7 +82,12 @@ impl Machine {
 
     /// Applies revocations from another manager, if no server has sent the node map on a live connection and they are
     /// newer than the map.
-    pub(super) fn revoked(&mut self, revocations: v1::Revocations, actions: &mut Vec<Action>) {
+    pub(super) fn revoked(
+        &mut self,
+        revocations: v1::Revocations,
+        pods: &[(IpAddr, u16)],
+        actions: &mut Vec<Action>,
+    ) {
         let version = revocations.node_map_version;
         let mapped = self.peers.stored.map.as_ref().map_or(0, |map| map.version);
         let held = self.revocations().map_or(0, |held| held.node_map_version);
@@ -95,7 +101,11 @@ impl Machine {
         if version > held {
             self.peers.stored.revocations = Some(revocations);
         }
-        match self.peers.stored.blocking(|snid| snids.contains(&snid)) {
+        match self
+            .peers
+            .stored
+            .blocking(|snid| snids.contains(&snid), pods)
+        {
             Some(left) => {
                 tracing::warn!(
                     ?snids,

@@ -1,9 +1,12 @@
 //! Loads, checks and removes an nftables table with the `nft` program.
 
+use std::fmt::Display;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::{fs, thread};
+
+use ipnet::IpNet;
 
 /// Characters of a message from `nft` that are reported.
 const MAX_MESSAGE: usize = 200;
@@ -161,4 +164,17 @@ fn run(mut command: Command, input: &str) -> io::Result<Output> {
 fn create(marker: &Path) -> io::Result<()> {
     marker.parent().map_or(Ok(()), fs::create_dir_all)?;
     fs::write(marker, "")
+}
+
+/// The IPv4 and the IPv6 networks, merged, because nftables rejects overlapping elements.
+pub(super) fn by_family(networks: impl Iterator<Item = IpNet>) -> [Vec<IpNet>; 2] {
+    let merged = IpNet::aggregate(&networks.collect()).into_iter();
+    let (v4, v6) = merged.partition(|network| matches!(network, IpNet::V4(_)));
+    [v4, v6]
+}
+
+/// An anonymous set.
+pub(super) fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    format!("{{ {} }}", items.join(", "))
 }

@@ -1,8 +1,10 @@
 //! The addresses of pods that have a route each (docs/internals/pods.md).
 //!
 //! The interface watcher finds this node's, and `link` claims them from the leader. `keeper` loads those of all nodes into
-//! the module, the tunnel and the perimeter. `gate` holds a new pod until the other nodes know its addresses.
+//! the module, the tunnel and the perimeter. `gate` holds a new pod until the other nodes know its addresses, and
+//! `filter` keeps those from it that the leader has not waited for.
 
+pub(super) mod filter;
 mod gate;
 mod keeper;
 pub(crate) mod link;
@@ -19,6 +21,7 @@ use ipnet::IpNet;
 use parking_lot::Condvar;
 use tokio::sync::{Mutex, Notify, broadcast, mpsc, oneshot, watch};
 
+pub(crate) use self::filter::Filter;
 pub(crate) use self::keeper::Keeper;
 pub(crate) use self::table::Table;
 
@@ -39,6 +42,9 @@ pub(crate) struct Pods {
     pub(crate) rescan: Notify,
     /// Whether a pod has started here, wherever its kubelet keeps its cgroups.
     pub(crate) has_kubelet: AtomicBool,
+    /// The leader's answers to this node's claims, on their way to the filter.
+    answers: watch::Sender<PodOutcome>,
+    /// The last answer for which the filter is in force.
     outcome: watch::Sender<PodOutcome>,
     /// Wakes the threads that wait at the gate, after a change of `local` or `outcome`.
     gate: (parking_lot::Mutex<()>, Condvar),
@@ -55,6 +61,7 @@ impl Default for Pods {
             local: watch::Sender::default(),
             rescan: Notify::new(),
             has_kubelet: AtomicBool::new(false),
+            answers: watch::Sender::default(),
             outcome: watch::Sender::default(),
             gate: Default::default(),
             deliveries: (sender, Mutex::new(receiver)),
@@ -120,7 +127,7 @@ impl Pods {
         self.wake_gate();
     }
 
-    /// Takes the leader's answer to this node's claims.
+    /// Passes an answer of the leader to the gate.
     fn answered(&self, outcome: PodOutcome) {
         self.outcome.send_replace(outcome);
         self.wake_gate();

@@ -67,7 +67,9 @@ pub(super) fn blocked(state: &State) -> Vec<v1::BlockedAddress> {
         snid,
         removed,
     };
-    let quarantined = state.blocked_by_quarantine();
+    let quarantined = state
+        .blocked_by_quarantine()
+        .chain(state.pods_in_quarantine());
     let quarantined = quarantined.map(|(net, node)| describe(net, &node.name, node.snid, false));
     let removed = state.blocked_by_removal();
     let removed = removed.map(|(net, node)| describe(net, &node.name, node.snid, true));

@@ -16,6 +16,7 @@ use super::alarms::Alarms;
 use super::status::status_of_rejection;
 use crate::clock::Clock;
 use crate::context::Context;
+use crate::controllers::network::store_last_addresses;
 use crate::identity::ca;
 use crate::metrics::{Cause, Metrics};
 use crate::session;
@@ -393,14 +394,16 @@ impl NodeCertificates {
             self.quarantine_command(&name, caller, policy),
             caller.from.clone(),
         );
-        let Context {
-            store, managers, ..
-        } = self.context.clone();
+        let context = self.context.clone();
         // Use a separate task, so that the caller cannot cancel the quarantine by disconnecting.
         tokio::spawn(async move {
-            match store.propose(command, None).await {
+            let quarantined = async {
+                store_last_addresses(&context, &name).await?;
+                context.store.propose(command, None).await
+            };
+            match quarantined.await {
                 Ok(_) => {
-                    managers.disconnect(snid);
+                    context.managers.disconnect(snid);
                     tracing::error!(
                         node = name,
                         snid,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use dsi_api::v1::pod_addresses_server::PodAddresses;
 use dsi_api::v1::{
@@ -10,6 +11,7 @@ use dsi_api::v1::{
 use dsi_engine::network::MAX_PODS;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
@@ -20,6 +22,9 @@ use crate::context::Context;
 use crate::distribution::pods::{Broadcast, Subscription};
 use crate::state::SnId;
 use crate::state::network::is_usable;
+
+/// How often a stream checks whether the nodes that it has named as lagging have caught up.
+const RECHECK: Duration = Duration::from_secs(1);
 
 pub(crate) struct PodService {
     pub(crate) context: Context,
@@ -87,6 +92,10 @@ fn usable(bytes: &[u8]) -> Option<IpAddr> {
 impl Session {
     async fn run(&mut self, mut reports: Streaming<PodReport>) -> Result<(), Status> {
         let mut waiting: Option<(u64, PodOutcome)> = None;
+        let mut answer = PodOutcome::default();
+        let mut answered_version = 0;
+        let mut rechecks = interval(RECHECK);
+        rechecks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.send_changes(None).await?;
         loop {
             let (needed, follows) = (waiting.as_ref().map(|it| it.0), &mut self.subscription);
@@ -110,8 +119,15 @@ impl Session {
                     waiting = Some(self.subscription.outcome.borrow_and_update().clone());
                 }
                 is_confirmed = confirmed, if has_loaded => {
-                    let (_, outcome) = waiting.take().filter(|_| is_confirmed).ok_or_else(ended)?;
-                    self.send(pod_update::Body::Outcome(outcome)).await?;
+                    (answered_version, answer) = waiting.take().filter(|_| is_confirmed).ok_or_else(ended)?;
+                    answer.lagging = self.context.pods.lock().lagging(self.snid, answered_version);
+                    self.send(pod_update::Body::Outcome(answer.clone())).await?;
+                }
+                _ = rechecks.tick(), if needed.is_none() && !answer.lagging.is_empty() => {
+                    let is_shorter = self.context.pods.lock().keep_lagging(&mut answer.lagging, answered_version);
+                    if is_shorter {
+                        self.send(pod_update::Body::Outcome(answer.clone())).await?;
+                    }
                 }
             }
         }

@@ -156,19 +156,27 @@ async fn may_store_link_local(context: &Context, rules: &mut OutsideRules) -> bo
         && !rules.has_former_defaults
 }
 
-/// Stores the link-local addresses of a node that is about to be quarantined or removed, so that they are blocked too.
+/// Stores the link-local addresses and those of the pods of a node that is about to be quarantined or removed, so that they
+/// are blocked too.
 ///
 /// # Errors
 /// The command was not stored.
-pub async fn store_link_local(context: &Context, name: &str) -> Result<(), ProposeError> {
+pub async fn store_last_addresses(context: &Context, name: &str) -> Result<(), ProposeError> {
+    let Some(snid) = context.store.state().node_named(name).map(|node| node.snid) else {
+        return Ok(());
+    };
+    let pods = context.pods.lock().shared_pods(snid);
     let report = {
         let state = context.store.state();
-        state.node_named(name).and_then(|node| {
+        state.admitted_node(snid).and_then(|node| {
             let record = state.node_network(node);
-            let reported = context.reports.link_local(node.snid)?;
-            (reported != record.link_local).then(|| NodeReport {
-                snid: node.snid,
-                link_local: Some(reported),
+            let link_local = context.reports.link_local(snid);
+            let link_local = link_local.filter(|reported| *reported != record.link_local);
+            let pods = (pods != record.pods).then_some(pods);
+            (link_local.is_some() || pods.is_some()).then(|| NodeReport {
+                snid,
+                link_local,
+                pods,
                 named: record.named.clone(),
                 ..NodeReport::default()
             })

@@ -30,9 +30,6 @@ const KEPT_PATHS: usize = 8;
 /// The maximum length of a text that is kept from a manager's network report.
 const MAX_TEXT: usize = 300;
 
-/// How a manager's reason for a failed path ends while the peer's kernel still answers WireGuard's handshakes.
-const HAS_SESSION: &str = "although WireGuard has a session";
-
 /// The maximum number of path checks that one manager may have to answer at once.
 const MAX_CHECKS: usize = 4;
 
@@ -158,6 +155,7 @@ impl NetworkReports {
                 snid,
                 addresses: live.addresses.clone(),
                 link_local: live.link_local.clone(),
+                pods: None,
                 named: BTreeMap::new(),
                 tunnel: live.tunnel,
             };
@@ -338,8 +336,7 @@ impl Reporter {
             if report.check == 0 {
                 let paths = report.paths.iter();
                 let failed = paths.filter(|path| path.state() == v1::PathState::Failed);
-                let read = |path: &v1::Path| (path.snid, path.reason.ends_with(HAS_SESSION));
-                live.failed = failed.map(read).collect();
+                live.failed = failed.map(|path| (path.snid, path.has_session)).collect();
             }
             live.transport = Some(summary(report, live.transport.take()));
             std::mem::replace(&mut live.tunnel, tunnel) != tunnel

@@ -305,6 +305,48 @@ impl Directory {
         freed
     }
 
+    /// The addresses of a node's pods that are `outside` to a node which does not know them.
+    pub(crate) fn shared_pods(&self, snid: SnId) -> Vec<IpAddr> {
+        let mut pods = Vec::new();
+        if let Some(witnesses) = &self.witnesses {
+            let owners = witnesses.owners().into_iter();
+            pods.extend(owners.filter_map(|(address, owner)| (owner == snid).then_some(address)));
+        } else if let Some(node) = self.nodes.get(&snid) {
+            let held = node.held.iter();
+            pods.extend(
+                held.filter_map(|(address, released)| released.is_none().then_some(*address)),
+            );
+        }
+        let rules = self.rules.as_ref();
+        pods.retain(|address| rules.is_some_and(|rules| rules.is_shared(*address)));
+        pods
+    }
+
+    /// The nodes that lack this version, and so may take a pod of `snid` for `outside`. A quarantined node is among them,
+    /// because it may be restored while it is offline.
+    pub(crate) fn lagging(&self, snid: SnId, version: u64) -> Vec<SnId> {
+        let mut lagging = Vec::new();
+        if let Some(rules) = &self.rules
+            && !self.shared_pods(snid).is_empty()
+        {
+            lagging.extend(rules.members.keys().chain(&rules.quarantined));
+            self.keep_lagging(&mut lagging, version);
+        }
+        lagging
+    }
+
+    /// Takes the nodes out of `lagging` that have this version by now, or were removed. Returns whether there were any.
+    pub(crate) fn keep_lagging(&self, lagging: &mut Vec<SnId>, version: u64) -> bool {
+        let count = lagging.len();
+        if let Some(rules) = &self.rules {
+            lagging.retain(|snid| {
+                (self.nodes.get(snid)).is_none_or(|node| node.loaded < version)
+                    && (rules.is_member(*snid) || rules.quarantined.contains(snid))
+            });
+        }
+        lagging.len() < count
+    }
+
     /// Notes that a node enforces this version.
     pub(crate) fn loaded(&mut self, snid: SnId, id: u64, version: u64) {
         if self.stream(snid, id).is_none() {

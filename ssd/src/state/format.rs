@@ -34,7 +34,8 @@ pub(crate) const SIGN_IN: u32 = KUBERNETES;
 /// The store format of the servers that accept policy images with the safe defaults.
 pub(crate) const SAFE_DEFAULTS: u32 = 10;
 
-/// The store format that adds the blocked addresses of removed nodes, the pod networks, and the nodes' link-local addresses.
+/// The store format that adds the blocked addresses of removed nodes, the pod networks, and the nodes' link-local and pods'
+/// addresses.
 pub(crate) const BLOCKING: u32 = SAFE_DEFAULTS;
 
 /// The store format that adds automatic key rotations.

@@ -2,6 +2,7 @@
 
 mod manager;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -116,14 +117,9 @@ async fn dead_node_loses_the_addresses_that_other_machines_may_get() {
     cut_off.start(&[kept]).await;
     stopped.start(&[running]).await;
     dead.start(&[freed, pod(3)]).await;
-    let silent = "the tunnel does not answer";
     // The cluster's status keeps fewer paths than these.
-    let mut failures = Vec::from_iter((100..120).map(|snid| (snid, silent)));
-    failures.push((dead.snid, silent));
-    failures.push((
-        stopped.snid,
-        "the tunnel does not answer, although WireGuard has a session",
-    ));
+    let mut failures = Vec::from_iter((100..120).map(|snid| (snid, false)));
+    failures.extend([(dead.snid, false), (stopped.snid, true)]);
     peer.report_failures(&failures).await;
     for (name, manager) in [("node2", &mut cut_off), ("node3", &mut stopped)] {
         manager.disconnect();
@@ -194,4 +190,74 @@ async fn pod_of_a_skipped_manager_starts_only_when_its_node_knows_all_earlier_po
         [3, 4].map(|block| owners.get(&pod(block)).copied()),
         [Some(quick.snid), Some(slow.snid)]
     );
+}
+
+#[tokio::test]
+async fn node_of_a_pod_in_a_shared_network_learns_which_nodes_lack_it_until_they_catch_up() {
+    let cluster = Cluster::spawn(SSD).await;
+    let [quick, _other, slow] = set_up(&cluster).await;
+    let pods = [101, 102].map(|host| IpAddr::from([10, 77, 0, host]));
+    let lagging = || quick.known.borrow().outcome.lagging.clone();
+    quick.start(&pods[..1]).await;
+    quick
+        .until("no node lags", |known| known.outcome.lagging.is_empty())
+        .await;
+    slow.known.send_modify(|known| known.is_stalled = true);
+    quick.start(&pods).await;
+    assert_eq!(lagging(), [slow.snid]);
+
+    slow.known.send_modify(|known| known.is_stalled = false);
+    until_true("it has caught up", async || lagging().is_empty()).await;
+    assert_eq!(slow.owner(pods[1]), Some(quick.snid));
+    assert_eq!(quick.known.borrow().outcome.ready.len(), 2);
+}
+
+#[tokio::test]
+async fn pods_in_a_shared_network_are_blocked_like_their_nodes_own_address() {
+    let cluster = Cluster::start().await;
+    let [peer, others @ ..] = set_up::<5>(&cluster).await;
+    for (manager, number) in others.iter().zip(2..) {
+        let shared = IpAddr::from([10, 77, 0, 100 + number]);
+        manager.start(&[pod(number), shared]).await;
+    }
+    let quarantine = async |name: &str, held| {
+        let request = v1::SetQuarantineRequest {
+            name: name.to_owned(),
+            held,
+            ..Default::default()
+        };
+        cluster.admin().await.set_quarantine(request).await.unwrap();
+    };
+    let remove = async |name: &str, released| {
+        let name = name.to_owned();
+        let request = v1::RemoveNodeRequest { name, released };
+        cluster.admin().await.remove_node(request).await.unwrap();
+    };
+    let until_blocked = async |hosts: &[u8]| {
+        let addresses = hosts.iter().map(|host| format!("10.77.0.{host}/32"));
+        let expected = BTreeSet::from_iter(addresses.chain([PODS.to_owned()]));
+        let is_blocked =
+            |known: &manager::Known| BTreeSet::from_iter(known.blocked.clone()) == expected;
+        peer.until(&format!("{expected:?}"), is_blocked).await;
+    };
+    quarantine("node2", true).await;
+    quarantine("node3", true).await;
+    until_blocked(&[2, 102, 3, 103]).await;
+    remove("node5", true).await;
+    remove("node4", false).await;
+    remove("node3", false).await;
+    until_blocked(&[2, 102, 3, 103, 4, 104]).await;
+
+    let request = v1::ChangeAddressesRequest {
+        name: "node2".to_owned(),
+        remove: vec!["10.77.0.102".to_owned()],
+        ..Default::default()
+    };
+    cluster
+        .admin()
+        .await
+        .change_addresses(request)
+        .await
+        .unwrap();
+    until_blocked(&[2, 3, 103, 4, 104]).await;
 }

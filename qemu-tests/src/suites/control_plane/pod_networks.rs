@@ -36,6 +36,7 @@ pub const SUITE: Suite = Suite {
         "subnet-without-encryption-other-denied-web-ok" => |c| network(c, "subnet", DIRECT),
         "moved-address-without-encryption-other-denied-web-ok" => |c| moved(c, DIRECT),
         "unknown-pod-without-encryption-denied-known-ok" => |c| unknown(c, "routed", DIRECT),
+        "unknown-pod-in-the-nodes-subnet-without-encryption-denied-known-ok" => filtered,
         "closed-perimeter-without-encryption-other-denied-web-ok" => |c| network(c, "routed", &format!("{CLOSED} {DIRECT}")),
         "closed-perimeter-other-denied-web-ok" => |c| network(c, "routed", CLOSED),
         "flannel-other-denied-web-ok" => |c| network(c, "flannel", DEFAULTS),
@@ -56,6 +57,7 @@ const DEFAULTS: &str = "";
 const DIRECT: &str = "encryption='optional'";
 const CLOSED: &str = "perimeter='closed'";
 const TRAFFIC: &str = "/opt/traffic.py";
+const LIST_FILTER: &str = "nft list table inet dsi-pods";
 const WEB: &str = "10";
 const OTHER: &str = "11";
 
@@ -215,33 +217,36 @@ fn moved(cluster: &Cluster, settings: &str) -> TestResult {
     )
 }
 
-/// A pod starts on colby while cork's manager is frozen. cork blocks a network that only pods use. In the nodes' subnet it
-/// cannot, so colby denies what cork sends outside the tunnel.
-fn unknown(cluster: &Cluster, kind: &str, settings: &str) -> TestResult {
-    let _servers = lay_out(cluster, kind, settings)?;
+/// Starts the pod with this number on colby while cork's manager is frozen. munster must reach it, and cork the older pods.
+/// `denied` checks that cork does not, which it must once its manager runs again.
+fn start_while_cork_lags(
+    cluster: &Cluster,
+    kind: &str,
+    pod: u8,
+    denied: impl Fn(&[String]) -> TestResult,
+) -> TestResult {
     let [munster, colby, cork] = [
         cluster.node("munster")?,
         cluster.node("colby")?,
         cluster.node("cork")?,
     ];
-    let (denier, counter) = match kind {
-        "subnet" => (colby, "refused-plaintext"),
-        _ => (cork, "refused-blocked-node"),
-    };
     let known = servers(kind, colby.index, 3);
-    let new = servers(kind, colby.index, 9);
+    let new = servers(kind, colby.index, pod);
     verdicts(cork, &known)?;
     let while_frozen = || {
-        let addresses = addresses(kind, colby.index, 9).join(" ");
-        let start = format!("sh -e /root/network.sh {kind} 2 pod new {addresses}");
+        let addresses = addresses(kind, colby.index, pod);
+        let start = format!(
+            "sh -e /root/network.sh {kind} 2 pod new {}",
+            addresses.join(" ")
+        );
         colby.sh(&start)?.ok()?;
         let server = serve(colby, "new")?;
+        // A kubelet's pod would wait for this.
+        for address in addresses.iter().filter(|_| kind == "subnet") {
+            colby.poll(&["sh", "-c", LIST_FILTER], address)?;
+        }
         verdicts(munster, &new)?;
-        let before = Counters::of(denier)?;
-        reaches_none(cork, "client", OTHER, &new)?;
-        until(&format!("{counter} for each attempt"), || {
-            Ok(Counters::of(denier)?.rise(&before, counter)? >= 4)
-        })?;
+        denied(&new)?;
         reaches_none(colby, "new", OTHER, &servers(kind, cork.index, 3))?;
         verdicts(cork, &known)?;
         Ok::<_, Failure>(server)
@@ -251,7 +256,56 @@ fn unknown(cluster: &Cluster, kind: &str, settings: &str) -> TestResult {
     let server = while_frozen();
     manager.signal(Signal::CONT.as_raw())?;
     let _server = server?;
-    verdicts(cork, &new)
+    verdicts(cork, &new)?;
+    until("that the filter is removed", || {
+        Ok(!colby
+            .sh("nft list tables")?
+            .ok()?
+            .stdout
+            .contains("dsi-pods"))
+    })
+}
+
+/// cork blocks a network that only pods use. In the nodes' subnet it cannot, so colby denies what cork sends outside the
+/// tunnel.
+fn unknown(cluster: &Cluster, kind: &str, settings: &str) -> TestResult {
+    let _servers = lay_out(cluster, kind, settings)?;
+    let cork = cluster.node("cork")?;
+    let (denier, counter) = match kind {
+        "subnet" => (cluster.node("colby")?, "refused-plaintext"),
+        _ => (cork, "refused-blocked-node"),
+    };
+    start_while_cork_lags(cluster, kind, 9, |new| {
+        let before = Counters::of(denier)?;
+        reaches_none(cork, "client", OTHER, new)?;
+        until(&format!("{counter} for each attempt"), || {
+            Ok(Counters::of(denier)?.rise(&before, counter)? >= 4)
+        })
+    })
+}
+
+/// Without the tunnel, colby's filter drops what cork sends to the pod. cork labels what it sends to a node port of colby, so
+/// that way stays open.
+fn filtered(cluster: &mut Cluster) -> TestResult {
+    // cork still knows a pod of another test for a while.
+    const POD: u8 = 8;
+    let _servers = lay_out(cluster, "subnet", DIRECT)?;
+    let colby = cluster.node("colby")?;
+    let cork = cluster.node("cork")?;
+    let [address, _] = addresses("subnet", colby.index, POD);
+    let node_port = format!(
+        "nft 'add rule inet proxy arrive ip daddr 10.77.0.2 meta l4proto {{ tcp, udp }} th dport 30008 dnat ip to {address}:5432'"
+    );
+    colby.sh(&node_port)?.ok()?;
+    start_while_cork_lags(cluster, "subnet", POD, |new| {
+        // The counters restart when an address of cork's former pods expires.
+        until("that the rule of each family drops packets", || {
+            reaches_none(cork, "client", OTHER, new)?;
+            let filter = colby.sh(LIST_FILTER)?.ok()?.says("counter packets")?;
+            Ok(!filter.stdout.contains("packets 0 "))
+        })?;
+        verdicts(cork, &["10.77.0.2/30008".into()])
+    })
 }
 
 fn known_pods(munster: &Node) -> Result<u64, Failure> {

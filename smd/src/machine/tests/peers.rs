@@ -175,11 +175,14 @@ fn gossiped_revocations_apply_only_without_a_server_and_if_newer() {
     let mut world = World::started();
     world.feed(peers("", "first", 5, &[1, 2, 3]));
     let after = |world: &mut World, node_map_version, snids: &[u32]| {
-        world.feed(Event::Revoked(v1::Revocations {
-            node_map_version,
-            snids: snids.to_vec(),
-            ..Default::default()
-        }));
+        world.feed(Event::Revoked(
+            v1::Revocations {
+                node_map_version,
+                snids: snids.to_vec(),
+                ..Default::default()
+            },
+            Vec::new(),
+        ));
         world.settle();
         let (in_kernel, on_disk) = world.trusted_nodes();
         assert_eq!(in_kernel, on_disk);

@@ -418,6 +418,11 @@ impl Path {
         )
     }
 
+    /// Whether the tunnel has failed although WireGuard has a session, as when only the peer's manager is stopped.
+    pub(super) fn has_failed_with_session(&self) -> bool {
+        self.wants_tunnel() && self.tunnel_misses >= TUNNEL_MISSES && self.tunnel_works
+    }
+
     /// The path's state, and the reason for that state if there is one to report.
     pub(super) fn state(&self) -> (PathState, String) {
         let reason = self.reason().map(|it| it.to_string()).unwrap_or_default();
@@ -427,7 +432,6 @@ impl Path {
         };
         if self.wants_tunnel() {
             return match (self.tunnel_misses >= TUNNEL_MISSES, self.tunnel_works) {
-                // The server reads the end of this text, and then keeps the addresses of the peer's pods.
                 (true, true) => {
                     failed("the tunnel does not answer, although WireGuard has a session")
                 }

@@ -704,12 +704,13 @@ impl Paths {
     }
 
     fn describe(&self, snid: u16) -> v1::Path {
-        let state = self.entries.get(&snid).map(|it| it.state.clone());
-        let (state, reason) = state.unwrap_or_default();
+        let entry = self.entries.get(&snid);
+        let (state, reason) = entry.map(|entry| entry.state.clone()).unwrap_or_default();
         v1::Path {
             snid: snid.into(),
             state: state.into(),
             reason,
+            has_session: entry.is_some_and(|entry| entry.path.has_failed_with_session()),
             ..v1::Path::default()
         }
     }

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use dsi_engine::network::TUNNEL_PREFIX;
 use ipnet::IpNet;
 
+use crate::network::nft::{by_family, list};
 use crate::network::perimeter::openings::{ANY_PORT, Openings, Ports, Traffic};
 use crate::peers::NodeMap;
 
@@ -203,16 +204,4 @@ fn sets(f: &mut Formatter<'_>, name: &str, networks: impl Iterator<Item = IpNet>
         writeln!(f, "}}")?;
     }
     Ok(())
-}
-
-/// The IPv4 and the IPv6 networks, merged, because nftables rejects overlapping elements.
-fn by_family(networks: impl Iterator<Item = IpNet>) -> [Vec<IpNet>; 2] {
-    let merged = IpNet::aggregate(&networks.collect()).into_iter();
-    let (v4, v6) = merged.partition(|network| matches!(network, IpNet::V4(_)));
-    [v4, v6]
-}
-
-fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
-    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    format!("{{ {} }}", items.join(", "))
 }

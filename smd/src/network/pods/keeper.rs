@@ -5,6 +5,7 @@ mod machine;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -32,6 +33,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct Keeper {
     pods: Arc<Pods>,
+    /// This node's SnID.
+    snid: u32,
     file: PathBuf,
     link: ServiceLink,
     /// Whether this machine's module is the node's.
@@ -52,6 +55,7 @@ impl Keeper {
         }
         Self {
             pods,
+            snid,
             file,
             link,
             is_local,
@@ -153,7 +157,8 @@ impl Driver {
             Action::Publish(setup) => drop(pods.setup.send_replace(setup)),
             Action::Save => {
                 let file = self.keeper.file.clone();
-                self.saving.spawn_blocking(move || save(&pods, &file));
+                let snid = self.keeper.snid;
+                self.saving.spawn_blocking(move || save(&pods, snid, &file));
             }
         }
         None
@@ -163,7 +168,7 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         if !self.machine.is_saved() {
-            save(&self.keeper.pods, &self.keeper.file);
+            save(&self.keeper.pods, self.keeper.snid, &self.keeper.file);
         }
     }
 }
@@ -205,10 +210,14 @@ fn restore(pods: &Pods, snid: u32, file: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 /// Returns whether the file is current.
-fn save(pods: &Pods, file: &Path) -> bool {
+fn save(pods: &Pods, snid: u32, file: &Path) -> bool {
     let (setup, mut all) = (pods.setup.borrow().clone(), PodChanges::default());
     all.settings = Some(KubernetesSettings::new(&setup.services));
     all.addresses = pods.table.borrow().addresses();
+    // The next manager takes this node's addresses as confirmed, and would start their pods without the filter.
+    let ready = BTreeSet::from_iter(pods.outcome.borrow().ready.clone());
+    all.addresses
+        .retain(|pod| pod.snid != snid || ready.contains(&pod.address));
     let saved = match setup.is_on() {
         true => files::write_private(file, &all.encode_to_vec()),
         false => files::remove(file),

@@ -51,7 +51,9 @@ async fn exchange(channel: Channel, pods: &Pods) -> Result<(), Status> {
                         .map_err(|_| Status::aborted("the changes were not loaded"))?;
                     let _ = reports.send(PodReport::loaded()).await;
                 }
-                Some(pod_update::Body::Outcome(outcome)) => pods.answered(outcome),
+                Some(pod_update::Body::Outcome(outcome)) => {
+                    drop(pods.answers.send_replace(outcome))
+                }
                 _ => {}
             }
         }

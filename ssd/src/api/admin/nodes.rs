@@ -14,7 +14,7 @@ use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::unexpected;
 use crate::context::Context;
-use crate::controllers::network::store_link_local;
+use crate::controllers::network::store_last_addresses;
 use crate::scope::Limit;
 use crate::state::{Command, Outcome, SnId, format};
 
@@ -110,7 +110,7 @@ impl AdminService {
         let can_store = self.context.store.usable_format() >= format::BLOCKING;
         let gaps = needs_block.then(|| blocking::gaps(&self.context, &name, can_store));
         let command = if needs_block && can_store {
-            store_link_local(&self.context, &name).await?;
+            store_last_addresses(&self.context, &name).await?;
             Command::RemoveAndBlockNode { name: name.clone() }
         } else {
             Command::RemoveNode { name: name.clone() }

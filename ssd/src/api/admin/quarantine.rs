@@ -7,7 +7,7 @@ use super::blocking;
 use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
-use crate::controllers::network::store_link_local;
+use crate::controllers::network::store_last_addresses;
 use crate::state::quarantine::{MAX_REASON, Quarantine};
 use crate::state::{Command, Outcome};
 
@@ -37,7 +37,7 @@ impl AdminService {
             )));
         }
         if held {
-            store_link_local(&self.context, &name).await?;
+            store_last_addresses(&self.context, &name).await?;
         }
         let gaps = held.then(|| blocking::gaps(&self.context, &name, true));
         // Subscribe before the change is stored, or a fast node's answer would be missed.

@@ -81,13 +81,14 @@ pub(super) fn address_entry(state: &State, node: &Node) -> v1::Node {
     }
 }
 
-/// The addresses and networks that managers block. Those of removed nodes come last, because a module takes only a limited
-/// number.
+/// The addresses and networks that managers block. A module takes only a limited number, so the kinds that can be many come
+/// last.
 pub(super) fn blocked(state: &State) -> Vec<String> {
     let quarantined = state.blocked_by_quarantine().map(|(net, _)| net);
     let removed = state.blocked_by_removal().map(|(net, _)| net);
     quarantined
         .chain(state.pod_networks())
+        .chain(state.pods_in_quarantine().map(|(net, _)| net))
         .chain(removed)
         .map(|net| net.to_string())
         .collect()

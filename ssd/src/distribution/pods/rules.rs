@@ -1,6 +1,6 @@
 //! Which addresses a node's pods may have. They are those that the node itself could report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -23,6 +23,7 @@ pub(crate) struct Rules {
     pub(super) mapped: PrefixMap<SnId>,
     /// The nodes of the map, and whether a token has fixed their addresses.
     pub(super) members: BTreeMap<SnId, bool>,
+    pub(super) quarantined: BTreeSet<SnId>,
 }
 
 impl Rules {
@@ -45,6 +46,8 @@ impl Rules {
             }
             if state.admitted_node(node.snid).is_some() {
                 rules.members.insert(node.snid, record.bound);
+            } else {
+                rules.quarantined.insert(node.snid);
             }
         }
         rules

@@ -302,3 +302,42 @@ fn manager_that_falls_behind_is_counted_and_named_until_it_catches_up() {
     leader.load(&[2]);
     assert!(leader.directory.not_following(1..=3).is_empty());
 }
+
+#[test]
+fn node_lags_until_it_confirms_a_shared_address_or_is_removed() {
+    let mut leader = Leader::with(&[1, 2]);
+    let lagging = |leader: &Leader| leader.directory.lagging(1, leader.directory.version);
+    leader.claim(1, &["1.128.5"]);
+    assert!(lagging(&leader).is_empty());
+    leader.claim(1, &["1.128.5", "1.0.5"]);
+    leader.load(&[1]);
+    assert_eq!(lagging(&leader), [2, 3]);
+    leader.load(&[2]);
+    assert_eq!(lagging(&leader), [3]);
+    for (quarantined, expected) in [([3], &[3][..]), ([9], &[9])] {
+        let mut changed = rules();
+        changed.members.remove(&3);
+        changed.quarantined = quarantined.into();
+        leader.directory.set_rules(changed);
+        assert_eq!(lagging(&leader), expected);
+    }
+    let mut named = vec![2, 3, 9];
+    let directory = &leader.directory;
+    assert!(directory.keep_lagging(&mut named, directory.version));
+    assert!(!directory.keep_lagging(&mut named, directory.version));
+    assert_eq!(named, [9]);
+}
+
+#[test]
+fn shared_pods_are_the_claimed_ones_or_those_that_other_tables_name() {
+    let mut leader = Leader::with(&[1]);
+    leader.claim(1, &["1.0.5", "1.0.6"]);
+    leader.claim(1, &["1.0.5", "1.128.5", "2.0.5"]);
+    assert_eq!(leader.directory.shared_pods(1), [ip("1.0.5")]);
+
+    let mut leader = Leader::elected(&[1, 2]);
+    leader.claim(1, &["1.0.6"]);
+    leader.testify(2, &[("1.0.5", 1), ("1.0.7", 3)]);
+    assert!(leader.directory.is_learning());
+    assert_eq!(leader.directory.shared_pods(1), [ip("1.0.5")]);
+}

@@ -31,6 +31,17 @@ impl State {
         })
     }
 
+    /// The addresses of the quarantined nodes' pods in shared networks.
+    pub(crate) fn pods_in_quarantine(&self) -> impl Iterator<Item = (IpNet, &Node)> {
+        let quarantined = self.nodes.values().filter(|node| node.quarantine.is_some());
+        quarantined.flat_map(|node| self.pods_on(node).map(move |net| (net, node)))
+    }
+
+    fn pods_on(&self, node: &Node) -> impl Iterator<Item = IpNet> {
+        let record = self.node_networks.get(&node.snid).into_iter();
+        record.flat_map(|record| record.pods.iter().copied().map(IpNet::from))
+    }
+
     /// The addresses and networks of the removed nodes.
     pub(crate) fn blocked_by_removal(&self) -> impl Iterator<Item = (IpNet, &FormerNode)> {
         let blocked = self.network.iter().flat_map(|network| &network.blocked);
@@ -61,7 +72,7 @@ impl State {
             name: node.name.clone(),
             snid: node.snid,
         };
-        for net in self.networks_of(node) {
+        for net in self.networks_of(node).into_iter().chain(self.pods_on(node)) {
             network.blocked.insert(net, former.clone());
         }
         Some(Change::Network(network))

@@ -43,9 +43,10 @@ pub enum NetworkCommand {
 impl NetworkCommand {
     /// The oldest store format that has this command.
     pub(in crate::state) fn format(&self) -> u32 {
-        let has_link_local = |report: &NodeReport| report.link_local.is_some();
+        let is_for_blocking =
+            |report: &NodeReport| report.link_local.is_some() || report.pods.is_some();
         match self {
-            Self::Report { reports, .. } if reports.iter().any(has_link_local) => format::BLOCKING,
+            Self::Report { reports, .. } if reports.iter().any(is_for_blocking) => format::BLOCKING,
             Self::Edit(edit) if !edit.unblock.is_empty() => format::BLOCKING,
             Self::InQuarantine(_) => format::BLOCKING,
             _ => format::NETWORK,
@@ -280,7 +281,9 @@ impl Member<'_> {
         let name = self.node.name.clone();
         let claim = self.record.claims.iter().find(|claim| claim.net == net);
         let is_link_local = is_host(net) && self.record.link_local.contains(&net.addr());
-        let is_known = claim.is_some() || self.has(net) || is_link_local;
+        let is_pod =
+            is_host(net) && self.is_quarantined() && self.record.pods.contains(&net.addr());
+        let is_known = claim.is_some() || self.has(net) || is_link_local || is_pod;
         let is_reported = (claim.is_some_and(|claim| claim.reported) || is_link_local) && !offline;
         match (self.record.pinned.remove(&net), is_reported) {
             // Once unpinned, the address or network follows the node's reports again.
@@ -293,6 +296,7 @@ impl Member<'_> {
         self.record
             .link_local
             .retain(|address| IpNet::from(*address) != net);
+        self.record.pods.retain(|pod| IpNet::from(*pod) != net);
         self.record.routed.retain(|routed| *routed != net);
         self.addresses.retain(|it| IpNet::from(*it) != net);
         Ok(())

@@ -123,6 +123,9 @@ pub struct NodeNetwork {
     /// The link-local addresses in the node's last report. No node is given one, because another link may have the same.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub link_local: Vec<IpAddr>,
+    /// The addresses in shared networks that the node's pods had just before its last quarantine, or its removal.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pods: Vec<IpAddr>,
     /// The node's end of the tunnel.
     pub tunnel: Option<Tunnel>,
     /// The tunnel key that the node had when it was last quarantined.

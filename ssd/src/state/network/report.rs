@@ -34,6 +34,9 @@ pub struct NodeReport {
     /// The node's link-local addresses; none: unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link_local: Option<Vec<IpAddr>>,
+    /// The addresses of the node's pods in shared networks; none: unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pods: Option<Vec<IpAddr>>,
     /// For each claim, the narrowest overlapping network that the active policy names for `outside`, other than a default
     /// route. The state cannot read policies.
     pub named: BTreeMap<IpNet, IpNet>,
@@ -128,6 +131,9 @@ impl NodeReport {
         record.named.clone_from(&self.named);
         if let Some(link_local) = &self.link_local {
             record.link_local.clone_from(link_local);
+        }
+        if let Some(pods) = &self.pods {
+            record.pods.clone_from(pods);
         }
         match self.tunnel {
             TunnelReport::Up(tunnel) if !is_key_refused => record.tunnel = Some(tunnel),

@@ -231,6 +231,31 @@ fn quarantine_blocks_what_a_node_reports_except_named_and_foreign_addresses() {
 }
 
 #[test]
+fn pods_are_blocked_only_while_their_node_is_in_quarantine() {
+    let mut state = cluster();
+    let storing = |pods: &[IpAddr]| {
+        let reports = vec![NodeReport {
+            snid: 2,
+            pods: Some(pods.into()),
+            ..NodeReport::default()
+        }];
+        Command::Network(NetworkCommand::Report {
+            reports,
+            now_unix_ms: NOW,
+        })
+    };
+    let pod = net("192.0.2.102");
+    let pods = |state: &State| Vec::from_iter(state.pods_in_quarantine().map(|(net, _)| net));
+    run(&mut state, storing(&[pod.addr()])).unwrap();
+    assert_eq!(pods(&state), []);
+    run(&mut state, hold("b", true)).unwrap();
+    run(&mut state, storing(&[])).unwrap();
+    assert_eq!(pods(&state), [pod]);
+    run(&mut state, hold("b", false)).unwrap();
+    assert_eq!(pods(&state), []);
+}
+
+#[test]
 fn removed_nodes_address_is_blocked_until_a_member_gets_it_or_it_is_freed() {
     let mut state = cluster();
     report(&mut state, 2, "192.0.2.2/24 192.0.2.3/24 192.0.2.4/24");

@@ -153,12 +153,13 @@ impl Manager {
         messages.send(message).await.unwrap();
     }
 
-    /// Reports failed paths to these nodes, each with its reason.
-    pub async fn report_failures(&self, failures: &[(u32, &str)]) {
-        let path = |&(snid, reason): &(u32, &str)| v1::Path {
+    /// Reports failed paths to these nodes, and whether WireGuard has a session with each.
+    pub async fn report_failures(&self, failures: &[(u32, bool)]) {
+        let path = |&(snid, has_session): &(u32, bool)| v1::Path {
             snid,
             state: v1::PathState::Failed.into(),
-            reason: reason.to_owned(),
+            reason: "the tunnel does not answer".to_owned(),
+            has_session,
             ..Default::default()
         };
         let report = v1::TransportReport {

@@ -361,8 +361,8 @@ fn stopped_manager_changes_nothing_until_wireguard_has_no_session() {
 }
 
 #[test]
-fn reason_of_a_failed_tunnel_says_whether_wireguard_has_a_session() {
-    let has_session = |pair: &Pair| pair.reasons()[0].ends_with("although WireGuard has a session");
+fn report_of_a_failed_tunnel_says_whether_wireguard_has_a_session() {
+    let has_session = |pair: &Pair| pair.nodes[0].report().paths[0].has_session;
     let mut pair = Pair::new(Mode::Pinned);
     pair.run(5, CLEAN).run(60, SILENT);
     assert!(has_session(&pair), "{:?}", pair.reasons());

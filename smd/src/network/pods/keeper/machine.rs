@@ -110,6 +110,8 @@ impl Machine {
             Event::Answered { has_refusals } => {
                 setup.is_listed = setup.is_on();
                 setup.has_refusals = has_refusals;
+                // The file has only those of this node's addresses that are confirmed.
+                self.is_saved &= !setup.is_on();
             }
             Event::Node { peers, module } => {
                 let changes = self.departures(peers);

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use dsi_api::v1::{self, KubernetesSettings, PodAddress, PodChanges, PodOutcome};
 
 use crate::network::pods::keeper::machine::{Action, Event, Machine};
-use crate::network::pods::{Setup, Table};
+use crate::network::pods::keeper::{FILE, restore, save};
+use crate::network::pods::{Pods, Setup, Table};
 use crate::peers::StoredPeers;
 
 fn pod(number: u8) -> IpAddr {
@@ -208,4 +209,30 @@ fn leaders_answer_counts_only_while_the_cluster_is_set_up() {
     assert!(world.machine.error(&outcome).unwrap().ends_with("taken"));
     assert!(!is_listed(world.deliver(PodChanges::default())));
     assert_eq!(world.machine.error(&outcome), None);
+}
+
+#[test]
+fn own_address_is_saved_only_once_it_is_confirmed() {
+    let mut world = World::new();
+    world.deliver(changes(&[(1, 1), (2, 1), (3, 2)]));
+    world.feed(Event::SaveDue);
+    world.feed(Event::Answered {
+        has_refusals: false,
+    });
+    assert_eq!(world.feed(Event::SaveDue), [Action::Save]);
+
+    let pods = Pods::default();
+    pods.table.send_replace(world.table);
+    let services = vec!["10.96.0.0/12".parse().unwrap()];
+    pods.setup.send_modify(|setup| setup.services = services);
+    let ready = vec![dsi_api::pods::bytes(pod(1))];
+    pods.outcome
+        .send_modify(|outcome| outcome.ready.clone_from(&ready));
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join(FILE);
+    assert!(save(&pods, 1, &file));
+    let restarted = Pods::default();
+    restore(&restarted, 1, &file).unwrap();
+    assert_eq!(restarted.outcome.borrow().ready, ready);
+    assert_eq!(restarted.table.borrow().owner(pod(3)), Some(2));
 }
