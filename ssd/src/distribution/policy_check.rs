@@ -316,15 +316,18 @@ impl PolicyChecker {
     /// Calls `look` on a stored policy's document, which is parsed unless it is cached. `None` if parsing fails.
     pub(crate) fn inspect<T>(&self, files: &PolicyFiles, look: impl Fn(&Policy) -> T) -> Option<T> {
         let source = files.image.get(header::SOURCE..)?.first_chunk()?;
+        let defaults = Defaults::of_image(&files.image);
         if let Some(last) = &*self.0.lock()
             && &last.policy().source_sha256 == source
-            && last.policy().defaults == Defaults::of_image(&files.image)
+            && last.policy().defaults == defaults
         {
             return Some(look(last.policy()));
         }
-        Some(look(
-            &Policy::parse_stored(SOURCE_NAME, &files.source, &files.image).ok()?,
-        ))
+        let parsed = IncrementalPolicy::parse(SOURCE_NAME, &files.source, defaults).ok()?;
+        let found = look(parsed.policy());
+        // A new leader has checked no policy yet. Keep this one, so that the next quarantine does not parse it again.
+        self.0.lock().get_or_insert(parsed);
+        Some(found)
     }
 
     /// Parses a source that results from applying `edits` to a stored policy's source, incrementally if that is cached.

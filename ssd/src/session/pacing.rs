@@ -34,7 +34,8 @@ impl Pacer {
         (!left.is_zero()).then(|| now + left)
     }
 
-    /// What to send next. During a pause, a node map is sent only once before each policy.
+    /// What to send next. During a pause, a node map is sent only once before each policy, and for each change of the
+    /// zones in quarantine.
     pub(super) fn due(
         &self,
         is_paused: bool,
@@ -43,7 +44,8 @@ impl Pacer {
         snid: SnId,
     ) -> Option<Due> {
         let due = sent.due(state, snid);
-        if !is_paused || due != Some(Due::Peers) {
+        let is_urgent = Some(state.zone_quarantines().version) > sent.node_map_version;
+        if !is_paused || is_urgent || due != Some(Due::Peers) {
             return due;
         }
         match sent.due_after_peers(state, snid) {

@@ -24,6 +24,7 @@ use crate::distribution::limits::ConcurrencyLimits;
 use crate::distribution::node_map::{NodeMapHistory, Tag};
 use crate::distribution::registry::ManagerRegistry;
 use crate::metrics::Metrics;
+use crate::state::zone_quarantine::ZoneQuarantines;
 use crate::state::{
     Canary, Change, Cluster, Deadline, KeyEpochs, Node, NodeSecret, Pending, PolicyRecord,
     Standing, State,
@@ -380,6 +381,21 @@ fn burst_of_joins_is_merged_and_a_policy_waits_for_one_node_map() {
     let later = start + Duration::from_millis(500);
     assert_eq!(step(later, 102, 6), Some(Due::Peers));
     assert_eq!(step(later, 103, 6), None);
+}
+
+#[test]
+fn zone_quarantine_does_not_wait_for_the_end_of_a_pause() {
+    let (pacer, sent) = (Pacer::new(Instant::now()), has(Some(2), 5));
+    let due_with_quarantine_of = |version| {
+        let mut state = state(3, 5);
+        state.absorb(Change::ZoneQuarantines(ZoneQuarantines {
+            version,
+            ..ZoneQuarantines::default()
+        }));
+        pacer.due(true, &sent, &state, 1)
+    };
+    assert_eq!(due_with_quarantine_of(3), Some(Due::Peers));
+    assert_eq!(due_with_quarantine_of(2), None, "the manager has it");
 }
 
 #[tokio::test]

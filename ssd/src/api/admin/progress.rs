@@ -16,6 +16,9 @@ use crate::store::Standing;
 /// The minimum pause between progress reports. A report names all nodes, so one report per node would be quadratic.
 const BETWEEN_REPORTS: Duration = Duration::from_millis(20);
 
+/// The maximum pause. A report that the scheduler interrupted seems expensive, and must not delay the next for long.
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+
 /// The response of a streaming call.
 pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -119,7 +122,7 @@ pub(super) async fn report<P: Clone + PartialEq>(
         if done {
             return;
         }
-        tokio::time::sleep(BETWEEN_REPORTS.max(pause)).await;
+        tokio::time::sleep(pause.clamp(BETWEEN_REPORTS, LONGEST_PAUSE)).await;
         tokio::select! {
             changed = changes.recv() => if let Err(broadcast::error::RecvError::Closed) = changed { return },
             () = answers.closed() => return,
