@@ -16,7 +16,7 @@ use dsi_transport::servers;
 use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
-use tokio::sync::{OnceCell, mpsc, watch};
+use tokio::sync::{OnceCell, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::members::Member;
@@ -26,6 +26,10 @@ use super::{Failure, synthetic};
 
 /// The shortest and the longest reconnect delay of a manager, the same as in `smd`.
 const PAUSE: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(30)];
+
+/// How many managers connect at once: twice as many as a server admits. Real managers have a processor each. If all
+/// simulated ones share one, they answer so late that the server ends their handshakes.
+const CONNECTING: usize = 2 * dsi_transport::tls::callers::MAX_UNAUTHENTICATED;
 
 /// A message from the server, without the fields that a simulated manager does not read.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -66,10 +70,13 @@ struct Shared {
     first: Arc<PolicyBundle>,
     made: Mutex<BTreeMap<u64, Made>>,
     inflated: Inflated,
+    connecting: Semaphore,
     /// How long each request for the label keys of contacts took.
     waits: Mutex<Vec<Duration>>,
     /// The time at which each manager had built a policy from its delta.
     taken: Mutex<Vec<Instant>>,
+    /// The time at which each manager had a change of the zones in quarantine.
+    quarantined: Mutex<Vec<Instant>>,
     /// The errors that the managers found in the server's messages.
     faults: Mutex<Vec<String>>,
     /// Whether the first managers offer to hold snapshots.
@@ -88,8 +95,10 @@ impl Fleet {
                 first: Arc::new(in_force),
                 made: Mutex::default(),
                 inflated: Inflated::default(),
+                connecting: Semaphore::new(CONNECTING),
                 waits: Mutex::default(),
                 taken: Mutex::default(),
+                quarantined: Mutex::default(),
                 faults: Mutex::default(),
                 holding: watch::Sender::new(true),
                 snapshots: AtomicUsize::default(),
@@ -145,6 +154,14 @@ impl Fleet {
         let taken = std::mem::take(&mut *self.shared.taken.lock());
         let half = taken.get(self.known.len() / 2);
         Ok(*half.ok_or("most managers were sent no delta")?)
+    }
+
+    /// The time at which 99 % of the managers had a change of the zones in quarantine. Covers the changes since the last
+    /// call.
+    pub fn most_had_quarantine(&self) -> Result<Instant, Failure> {
+        let times = std::mem::take(&mut *self.shared.quarantined.lock());
+        let most = times.get((99 * self.known.len()).div_ceil(100) - 1);
+        Ok(*most.ok_or("too few managers were sent the change of the quarantine")?)
     }
 
     /// Has the holders connect again, with or without the offer to hold snapshots.
@@ -248,7 +265,9 @@ impl Manager {
     /// Finds the leader, connects, and handles its messages until the connection ends.
     async fn serve(&mut self, pause: &mut Duration, holds_snapshots: bool) -> Result<(), Lost> {
         let servers = &self.shared.profile.cluster.servers;
+        let permit = self.shared.connecting.acquire().await;
         let leader = servers::connect(servers, &self.credentials).await;
+        drop(permit);
         let channel = leader.map_err(|_| Lost::Unreachable)?.channel;
         let (say, sent) = mpsc::channel(4);
         let say = async |body| {
@@ -307,6 +326,7 @@ impl Manager {
                     let before = state.clone();
                     let version = peers.quarantine.as_ref().map_or(0, |zones| zones.version);
                     if std::mem::replace(&mut quarantine.version, version) != version {
+                        self.shared.quarantined.lock().push(Instant::now());
                         say(from_manager::Body::Quarantine(quarantine.clone())).await?;
                     }
                     self.view.take(peers, &self.shared.inflated, &mut state)?;

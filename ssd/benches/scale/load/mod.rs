@@ -161,8 +161,13 @@ async fn quarantine(
     Err("the quarantine has not reached all managers".into())
 }
 
-/// Quarantines a zone and restores it. Returns the time until 99 % of `managers` managers report the quarantine.
-async fn quarantine_zone(profile: &Profile, managers: usize) -> Result<Duration, Failure> {
+/// Quarantines a zone and restores it. Returns the time until 99 % of `managers` managers have the quarantine, and the
+/// time until the server reports that.
+async fn quarantine_zone(
+    profile: &Profile,
+    fleet: &Fleet,
+    managers: usize,
+) -> Result<[Duration; 2], Failure> {
     let mut admin = AdminClient::new(profile.connect().await?);
     let request = dsi_api::v1::ZoneQuarantineRequest {
         zones: "z0".into(),
@@ -177,9 +182,12 @@ async fn quarantine_zone(profile: &Profile, managers: usize) -> Result<Duration,
             took.get_or_insert_with(|| began.elapsed());
         }
     }
+    let reported = took.ok_or("the zone's quarantine has not reached 99 % of the managers")?;
+    let delivered = fleet.most_had_quarantine()? - began;
     let mut progress = admin.restore_zones(request).await?.into_inner();
     while progress.message().await?.is_some() {}
-    Ok(took.ok_or("the zone's quarantine has not reached 99 % of the managers")?)
+    fleet.most_had_quarantine()?;
+    Ok([delivered, reported])
 }
 
 /// Rotates the label keys, and waits until `managers` managers send with the new keys. With `doomed`, it kills the leader
@@ -457,18 +465,19 @@ pub async fn measure(load: &Load, log: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     figures.extend(median.map(|time| ("quarantine: refused by all, ms", 1e3 * time.as_secs_f64())));
 
     log("a zone is put in quarantine, and restored");
-    times.clear();
+    let mut rounds = Vec::new();
     for _ in 0..load.changes {
-        times.push(quarantine_zone(&profile, wanted).await?);
+        rounds.push(quarantine_zone(&profile, &fleet, wanted).await?);
     }
-    times.sort();
-    let median = times.get(times.len() / 2);
-    figures.extend(median.map(|time| {
-        (
-            "zone quarantine: 99 % have it, ms",
-            1e3 * time.as_secs_f64(),
-        )
-    }));
+    let names = [
+        "zone quarantine: 99 % have it, ms",
+        "zone quarantine: reported for 99 %, ms",
+    ];
+    for (index, name) in names.into_iter().enumerate() {
+        rounds.sort_by_key(|round| round[index]);
+        let median = rounds.get(rounds.len() / 2);
+        figures.extend(median.map(|round| (name, 1e3 * round[index].as_secs_f64())));
+    }
 
     log("the keys are rotated");
     server.check(&profile).await?;
