@@ -48,7 +48,7 @@ subjects() {
     kernels/mixed) echo module "${between_nodes//[,\/]/ }" ;;
     */32-bit | arm64/suites) echo module "$("$repo_root/scripts/checks/arm64" --list "${1#*/}")" ;;
     kernels/*) echo module ;;
-    posix | selftests | soak) ;;
+    posix | selftests | soak | unmounts) ;;
     *) if [[ " ${standard[*]} " == *" $1 "* ]]; then echo standard; else echo machines; fi ;;
   esac
 }

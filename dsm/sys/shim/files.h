@@ -62,6 +62,8 @@ struct dsm_storage {
 struct dsm_path {
 	struct vfsmount *mount;
 	struct dentry *dentry;
+	/* Whether unmounts wait for it. */
+	bool is_counted;
 };
 
 /* A change of a file's attributes. See NewAttributes in engine/files/operation.rs. */
@@ -133,6 +135,7 @@ int dsm_job_run(void *data, const struct dsm_storage *storage);
 int dsm_mounts_init(void);
 void dsm_mounts_exit(void);
 void dsm_mounts_update_soon(void);
+void dsm_mounts_before_unmount(void);
 struct dsm_watch *dsm_mounts_open(const struct task_struct *task, bool watch, int *error);
 struct dsm_watch *dsm_text_open(const struct task_struct *task, const char *name, int *error);
 ssize_t dsm_mounts_read(struct dsm_watch *table, u8 *buffer, size_t size);

@@ -139,6 +139,8 @@ int dsm_hook_sb_umount(struct vfsmount *mount, int flags)
 
 	if (!may_announce(false))
 		return 0;
+	if (!(flags & MNT_DETACH))
+		dsm_mounts_before_unmount();
 	leaves(&from, NULL);
 	/* One that is not busy has no mounts below it. */
 	if (may_umount(mount))

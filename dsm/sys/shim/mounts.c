@@ -6,6 +6,7 @@
  */
 #include <linux/compat.h>
 #include <linux/cred.h>
+#include <linux/delay.h>
 #include <linux/file.h>
 #include <linux/fs.h>
 #include <linux/fs_struct.h>
@@ -27,6 +28,10 @@
 #define MAX_UPDATE_DELAY (2 * HZ)
 /* Nothing reports that a directory above a mount point has been renamed. */
 #define UPDATE_PERIOD (60 * HZ)
+/* An unmount and a look-up wait for each other at most this many milliseconds. */
+#define UNMOUNT_ROUNDS 100
+/* No hook reports that an unmount has failed, so it counts as over after this time. */
+#define UNMOUNT_TIME (HZ / 10)
 
 /* An open table. If it is watched, the kernel calls on_change() before any process can reach a new mount. */
 struct dsm_watch {
@@ -40,6 +45,11 @@ static struct vfsmount *procfs;
 static struct workqueue_struct *updater;
 /* How long the last update took, in jiffies. */
 static unsigned long update_time;
+/* The look-ups that have references to mounts, and so would make an unmount fail with EBUSY. */
+static atomic_t lookups;
+/* The process that is about to unmount, which is only compared, and until when look-ups wait for it. */
+static const struct task_struct *unmounter;
+static unsigned long unmount_until;
 
 static void update(struct work_struct *work);
 static DECLARE_DELAYED_WORK(update_soon, update);
@@ -92,6 +102,8 @@ static int on_change(wait_queue_entry_t *entry, unsigned int mode, int flags, vo
 	/* A look-up can trigger an automount, which its system call has not announced. */
 	const bool is_call = dsm_task_acts() && !current->nameidata;
 
+	if (READ_ONCE(unmounter) == current)
+		WRITE_ONCE(unmounter, NULL);
 	/* This call changes only flags, and has no hook. */
 	if (!is_call || in_compat_syscall() || dsm_system_call() != __NR_mount_setattr)
 		dsm_on_mounts_changed(is_call);
@@ -178,6 +190,32 @@ void dsm_mounts_close(struct dsm_watch *table)
 	kfree(table);
 }
 
+/* Waits for the running look-ups, and has new ones wait until the caller has unmounted. */
+void dsm_mounts_before_unmount(void)
+{
+	for (unsigned int rounds = UNMOUNT_ROUNDS; rounds; rounds--) {
+		WRITE_ONCE(unmount_until, jiffies + UNMOUNT_TIME);
+		WRITE_ONCE(unmounter, current);
+		/* Pairs with begin_lookup(): at least one of the two sees the other. */
+		smp_mb();
+		if (!atomic_read(&lookups))
+			return;
+		fsleep(USEC_PER_MSEC);
+	}
+}
+
+static void begin_lookup(void)
+{
+	for (unsigned int rounds = UNMOUNT_ROUNDS;; rounds--) {
+		atomic_inc(&lookups);
+		smp_mb();
+		if (!rounds || !READ_ONCE(unmounter) || time_after(jiffies, READ_ONCE(unmount_until)))
+			return;
+		atomic_dec(&lookups);
+		fsleep(USEC_PER_MSEC);
+	}
+}
+
 /*
  * Goes to a name in a directory, and to whatever is mounted there. The kernel's own look-up would ask a server or wait for
  * an automount, so it is used only for what the cache lacks on a local file system. The cache has every mount point.
@@ -228,19 +266,22 @@ int dsm_path_get(const struct task_struct *task, const char *name, bool cached, 
 
 	if (!dsm_get_root(task, &path))
 		return -ESRCH;
+	begin_lookup();
 	caller = act_as_kernel();
 	for (; *name && !error; name += len ?: 1) {
 		len = strchrnul(name, '/') - name;
 		error = len ? step(&path, name, len, cached) : 0;
 	}
 	revert_creds(caller);
-	*found = (struct dsm_path){ path.mnt, path.dentry };
+	*found = (struct dsm_path){ path.mnt, path.dentry, .is_counted = true };
 	return error;
 }
 
 void dsm_path_put(const struct dsm_path *path)
 {
 	path_put(&(struct path){ .mnt = path->mount, .dentry = path->dentry });
+	if (path->is_counted)
+		atomic_dec(&lookups);
 }
 
 /* Whether a process has another root directory than PID 1. */

@@ -210,6 +210,7 @@ pub const LONG: &[Suite] = &[
     large_map::SUITE,
     files::handover::SUITE,
     files::posix::SUITE,
+    files::unmounts::SUITE,
     fleet::SUITE,
     full_disk::SUITE,
     new_defaults::SUITE,

@@ -13,6 +13,7 @@ mod races;
 mod shared;
 pub(crate) mod stalls;
 mod strict;
+pub mod unmounts;
 
 use crate::support::enrol::{enrol, in_zone, load, status, tell, unload};
 use crate::support::policies::{Denial, kept};
