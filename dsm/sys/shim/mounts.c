@@ -28,7 +28,7 @@
 #define MAX_UPDATE_DELAY (2 * HZ)
 /* Nothing reports that a directory above a mount point has been renamed. */
 #define UPDATE_PERIOD (60 * HZ)
-/* An unmount and a look-up wait for each other at most this many milliseconds. */
+/* An unmount and a look-up wait for each other for at most this many pauses of a millisecond. */
 #define UNMOUNT_ROUNDS 100
 /* No hook reports that an unmount has failed, so it counts as over after this time. */
 #define UNMOUNT_TIME (HZ / 10)
