@@ -51,5 +51,13 @@ pub const LIMITS: &[(&str, usize)] = &[
         dsi_engine::image::HostGrant::MAX_COUNT,
     ),
     ("zones and networks in `resolvers`", parse::MAX_RESOLVERS),
+    (
+        "ranges of ports between two zones, or a zone and a network",
+        check::MAX_PORT_RANGES,
+    ),
+    (
+        "combinations of a network and a range of ports that large rules give a closed perimeter",
+        check::MAX_OPENINGS,
+    ),
     ("bytes of the compiled image", dsi_engine::image::MAX_LEN),
 ];

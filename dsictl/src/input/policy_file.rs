@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use dsi_storage::files;
-use dsp_schema::{CompileInput, MAX_SOURCE_LEN, Policy, input::files::File};
+use dsi_storage::files::{self, FileError};
+use dsp_schema::{CompileInput, Diagnostics, MAX_SOURCE_LEN, Policy, input::files::File};
 use uuid::Uuid;
 
 use crate::{failure::Failure, input};
@@ -20,8 +20,16 @@ pub fn parse_file(file: &Path) -> Result<Policy, Failure> {
 /// Reads a policy and the files that it includes, packed into one byte string. A missing file is left out, so that the
 /// parser reports where it is included. `-` is standard input, and its includes are relative to the current directory.
 pub fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    // Reads one byte more than the parser's limit, so that the parser reports an oversized policy.
-    let mut left = MAX_SOURCE_LEN as u64 + 1;
+    read_files(file).map_err(|failure| match failure {
+        Failure::File(FileError::TooLarge { .. }) => {
+            Failure::Diagnostics(Box::new(Diagnostics::too_large(&input::name(file))))
+        }
+        failure => failure,
+    })
+}
+
+fn read_files(file: &Path) -> Result<Vec<u8>, Failure> {
+    let mut left = MAX_SOURCE_LEN as u64;
     let main = input::read(file, left)?;
     let includes = dsp_schema::input::files::includes(&main);
     if includes.is_empty() {

@@ -141,7 +141,7 @@ fn an_earlier_policy_is_restored_under_the_next_version() {
 /// Puts a signed policy that does not compile into the store of a stopped server. An earlier release may have accepted
 /// such a policy.
 fn outdated_policy(cluster: &Cluster) {
-    let rules: String = (1..=65)
+    let rules: String = (1..=1025)
         .map(|port| {
             format!(
                 "<network_permission><source_ScID>outside</source_ScID><target_ScID>2</target_ScID>\

@@ -52,3 +52,57 @@ fn diff_names_sets_in_text_and_lists_their_members_in_json() {
     let json = run(&["policy", "diff", "--json"], &[&none, &old]).ends(1);
     shows(&json.json()["changes"].to_string(), &[one, "443"]);
 }
+
+#[test]
+fn a_long_list_is_spelt_by_its_name_and_a_change_by_its_members() {
+    let list = String::from_iter((0..1000).map(|n| format!("10.{}.{}.7 ", n / 250, n % 250)));
+    let rules = r#"<allow from="shop" to="outside" tcp="443"/><deny from="shop" to="office"/>"#;
+    let [old, new] =
+        [list.as_str(), &list.replace("10.2.9.7 ", "")].map(|list| policy(list, rules));
+    let answer = run(
+        &["policy", "can", "shop", "connect", "outside", "--policy"],
+        &[&old],
+    );
+    shows(
+        &answer.ends(1).stdout,
+        &["outside (any but office) port 443: allowed"],
+    );
+    let changes = run(&["policy", "diff"], &[&old, &new]).ends(1).stdout;
+    shows(
+        &changes,
+        &["+ shop may now connect to outside:10.2.9.7 (removed from office) port 443"],
+    );
+}
+
+#[test]
+fn a_test_file_may_end_its_lines_with_cr() {
+    let policy = policy("198.51.100.0/24", ALLOW);
+    let lines = [
+        "# staff",
+        "allow outside:office connect shop port web",
+        "allow outside connect shop port 22",
+    ];
+    let [clean, saved] = ["\n", "\r"].map(|end| {
+        let run = run(
+            &["policy", "test", "--policy"],
+            &[&policy, &lines.join(end)],
+        );
+        run.ends(1).stdout
+    });
+    for stdout in [clean, saved] {
+        shows(&stdout, &[":3", "1 passed, 1 failed"]);
+    }
+}
+
+#[test]
+fn a_policy_beyond_a_limit_is_invalid() {
+    let limit = dsp_schema::MAX_SOURCE_LEN;
+    let refused = run(&["policy", "validate"], &[&" ".repeat(limit + 2)]).ends(4);
+    shows(&refused.stderr, &[&format!("the limit is {limit} bytes")]);
+
+    let hosted = r#"<contexts><context ScID="100-1300000" name="many"/></contexts>
+        <rules><hosting><SnID>1</SnID><ScID>many</ScID></hosting></rules>"#;
+    let refused = run(&["policy", "validate"], &[&policy("192.0.2.1", hosted)]).ends(4);
+    let limit = format!("the limit is {}", dsi_bundle::policy::MAX_IMAGE);
+    shows(&refused.stderr, &["line 3: ", &limit]);
+}

@@ -7,6 +7,7 @@
 
 extern crate alloc;
 
+pub mod broad;
 pub mod container;
 mod engine;
 mod heap;

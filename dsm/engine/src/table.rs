@@ -82,7 +82,7 @@ fn is_before(one: (u64, u64, u32), other: (u64, u64, u32)) -> bool {
 /// Sorts the entries of a bucket; equal ones keep their order.
 fn sort<E: Entry>(bucket: &mut [u8]) {
     let order = |entry: &[u8]| E::read(entry, 0).order();
-    // No valid image has such a bucket, but a delta may say that there is one for all.
+    // Insertion is quadratic. Long lists of ports fill such a bucket, and a delta may say that there is one for all.
     if bucket.len() > MAX_BUCKET_LEN as usize * E::LEN {
         let mut entries: Vec<&[u8]> = bucket.chunks_exact(E::LEN).collect();
         entries.sort_by_key(|entry| order(entry));

@@ -1,28 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! An image's entries as claims about sets of zones, nodes, addresses and ports.
 //!
-//! The compiler expands a rule about groups and lists into one entry for each combination. This module factors those
+//! The compiler expands a rule about small groups and lists into one entry for each combination. This module factors those
 //! entries into products again, so the cost of an analysis follows the number of rules, not of entries. It reads only the
 //! image, so it cannot disagree with the compiler.
 
 use super::hosts::opened;
 use super::nodes::limit;
 use super::operation::{DATAGRAMS, Family, reverse};
+use super::protocols::ProtocolList;
 use super::set::Set;
 use super::space::{
     ADDRESS, DIMENSIONS, OWN_PORT, PHASE, REMOTE_PORT, SOURCE_NODE, Space, TARGET_NODE, TIME,
-    network,
+    address_of, network, numbers_of,
 };
 use crate::policy::ProcessFilter;
+use dsi_engine::broad::{self, BroadPermission};
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::InstanceEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::{
-    AccessEntry, HostingEntry, Image, NetworkEntry, NodeLimit, SystemEntry, TransitionEntry,
+    AccessEntry, HostingEntry, Image, Lane, NetworkEntry, NodeLimit, SetId, SystemEntry,
+    TransitionEntry,
 };
-use dsi_engine::outside::Address;
+use dsi_engine::outside::{Address, MAX_PREFIX};
 use dsi_engine::permission::{ASSOCIATE, Tuple};
 use dsi_engine::{
     Accounts, Condition, Interface, NetworkPermission, Phase, ScId, SnId, SocketPermission,
@@ -81,6 +84,14 @@ impl Claim {
     /// Whether the claim grants or denies any of these permission bits.
     pub(super) fn names(&self, bits: u16) -> bool {
         (self.allow | self.deny) & bits != 0
+    }
+
+    /// Whether the claim names the addresses of metadata services one by one. That grants more than a wider network does.
+    pub(super) fn is_about_metadata(&self) -> bool {
+        let is_metadata =
+            |&(first, last): &(u128, u128)| first == last && address_of(first).is_metadata();
+        let addresses = self.sides[ADDRESS].as_ref();
+        addresses.is_some_and(|addresses| addresses.ranges().iter().all(is_metadata))
     }
 
     /// Whether the claim covers any point of a region.
@@ -200,6 +211,7 @@ impl Claims {
         reader.systems();
         reader.networks();
         reader.outside();
+        reader.broad();
         reader.transitions();
         reader.hostings();
         Self::indexed(reader.claims, image)
@@ -445,11 +457,70 @@ impl Reader<'_, '_> {
                 _ => tuple.target_node = e.node,
             }
             let mut row = Row::new(tuple, e.allow, e.deny, e.rule);
+            // Keeps metadata services apart from the rule's other networks. No detail has this number.
+            row.head.3 = u32::from(e.prefix == MAX_PREFIX && e.address.is_metadata());
             row.at[NETWORK] = networks.number((e.address, e.prefix));
             row.at[PORTS] = ports(e.first, e.last);
             row
         }));
         self.add(Family::Network, rows, &networks.sets(), &[]);
+    }
+
+    /// The entries of broad rules, apart from those for protocols. Each is a product already.
+    fn broad(&mut self) {
+        let policy = self.image.policy();
+        for BroadPermission {
+            entry,
+            sources,
+            targets,
+        } in broad::permissions(policy)
+        {
+            if (entry.allow | entry.deny) & protocols::MASK != 0 {
+                continue;
+            }
+            let mut sides: [Option<Set>; DIMENSIONS] = Default::default();
+            sides[SOURCE_NODE] = numbers_of(&policy, entry.source_nodes);
+            sides[TARGET_NODE] = numbers_of(&policy, entry.target_nodes);
+            let ports = if entry.lane == Lane::OUTBOUND {
+                REMOTE_PORT
+            } else {
+                OWN_PORT
+            };
+            sides[ports] = numbers_of(&policy, entry.ports);
+            let claim = Claim {
+                family: if entry.lane.is_of_processes() {
+                    Family::Process
+                } else {
+                    Family::Network
+                },
+                sources: Set::of_runs(sources),
+                targets: Set::of_runs(targets),
+                sides,
+                staged: false,
+                allow: entry.allow,
+                deny: entry.deny,
+                rule: entry.rule,
+                detail: None,
+            };
+            if !entry.lane.has_outside() || entry.far == SetId::ANY {
+                self.push(claim);
+                continue;
+            }
+            // Keeps metadata services apart from the other networks.
+            for is_metadata in [false, true] {
+                let spans = policy.spans(entry.far);
+                let spans = spans.filter(|span| {
+                    is_metadata == (span.first == span.last && span.first.is_metadata())
+                });
+                let addresses =
+                    Set::from_iter(spans.map(|span| network(span.first, span.prefix())));
+                if !addresses.is_empty() {
+                    let mut claim = claim.clone();
+                    claim.sides[ADDRESS] = Some(addresses);
+                    self.push(claim);
+                }
+            }
+        }
     }
 
     /// The entries of `protocols` for SCTP, each as a claim about its zone alone.
@@ -469,6 +540,17 @@ impl Reader<'_, '_> {
             row
         }));
         self.add(Family::Association, rows, &networks.sets(), &[]);
+        for list in ProtocolList::all(self.image.policy()) {
+            if list.protocols.contains(protocols::SCTP.into()) {
+                self.push(Claim {
+                    family: Family::Association,
+                    sources: list.zones,
+                    targets: Set::one(ScId::KERNEL.0.into()),
+                    rule: list.rule,
+                    ..Claim::cut(ADDRESS, list.addresses)
+                });
+            }
+        }
     }
 
     fn hosts(&mut self) {
@@ -534,44 +616,54 @@ impl Reader<'_, '_> {
         rows.dedup();
         for same in rows.chunk_by(|a, b| a.head == b.head) {
             let (rule, allow, deny, detail) = same[0].head;
-            let condition = match rule & CONDITIONAL {
-                0 => Condition::NONE,
-                _ => self.image.policy().condition(rule).unwrap_or_default(),
-            };
-            // An AF_UNIX socket has both ends on one node, and an entry for a protocol has only one zone.
-            let limits = match family {
-                _ if rule & CONDITIONAL == 0 => &[][..],
-                Family::Network => &[
-                    (NodeLimit::SOURCE, SOURCE_NODE),
-                    (NodeLimit::TARGET, TARGET_NODE),
-                ],
-                Family::Process | Family::Association => &[
-                    (NodeLimit::SOURCE, SOURCE_NODE),
-                    (NodeLimit::TARGET, SOURCE_NODE),
-                ],
-                _ => &[],
-            };
             factor(same, 0, &mut Default::default(), &mut |product| {
-                let mut sides = sides(product, networks, &condition);
-                for &(end, dimension) in limits {
-                    if let Some(nodes) = limit(&self.image.policy(), rule, end) {
-                        let side = sides[dimension].get_or_insert_with(|| nodes.clone());
-                        *side = side.intersection(&nodes);
-                    }
-                }
-                self.claims.push(Claim {
+                self.push(Claim {
                     family,
                     sources: numbers(&product[0]),
                     targets: numbers(&product[1]),
-                    sides,
-                    staged: condition.staged,
+                    sides: sides(product, networks),
+                    staged: false,
                     allow,
                     deny,
-                    rule: rule & !CONDITIONAL,
+                    rule,
                     detail: numbered(details, detail).cloned().map(Box::new),
                 });
             });
         }
+    }
+
+    /// Adds a claim whose rule is numbered as in an entry, within that rule's condition and node limits.
+    fn push(&mut self, mut claim: Claim) {
+        if claim.rule & CONDITIONAL != 0 {
+            claim.rule &= !CONDITIONAL;
+            let policy = self.image.policy();
+            // An AF_UNIX socket has both ends on one node, and an entry for a protocol has only one zone.
+            let dimensions: &[usize] = match claim.family {
+                Family::Network => &[SOURCE_NODE, TARGET_NODE],
+                Family::Process | Family::Association => &[SOURCE_NODE; 2],
+                _ => &[],
+            };
+            for (end, &dimension) in [NodeLimit::SOURCE, NodeLimit::TARGET]
+                .into_iter()
+                .zip(dimensions)
+            {
+                if let Some(nodes) = limit(&policy, claim.rule, end) {
+                    let side = claim.sides[dimension].get_or_insert_with(|| nodes.clone());
+                    *side = side.intersection(&nodes);
+                }
+            }
+            let condition = policy.condition(claim.rule).unwrap_or_default();
+            claim.staged = condition.staged;
+            if condition.phases != Condition::ANY_PHASE {
+                let phases = Phase::ALL.iter().map(|phase| phase.number());
+                let holding = phases.filter(|n| condition.phases >> n & 1 != 0);
+                claim.sides[PHASE] = Some(holding.map(|n| Set::one(n.into())).collect());
+            }
+            if condition.until != Condition::FOREVER {
+                claim.sides[TIME] = Some(Set::range(0, u128::from(condition.until) - 1));
+            }
+        }
+        self.claims.push(claim);
     }
 }
 
@@ -602,7 +694,7 @@ fn numbers(numbers: &[u32]) -> Set {
     Set::of(runs.map(range).collect())
 }
 
-fn sides(product: &Product, networks: &[Set], condition: &Condition) -> [Option<Set>; DIMENSIONS] {
+fn sides(product: &Product, networks: &[Set]) -> [Option<Set>; DIMENSIONS] {
     let [_, targets, source_nodes, target_nodes, places, ranges] = product;
     let mut sides: [Option<Set>; DIMENSIONS] = Default::default();
     for (dimension, nodes) in [(SOURCE_NODE, source_nodes), (TARGET_NODE, target_nodes)] {
@@ -618,14 +710,6 @@ fn sides(product: &Product, networks: &[Set], condition: &Condition) -> [Option<
         let range = |ports: &u32| (u128::from(ports >> 16), u128::from(ports & 0xFFFF));
         sides[if leaves { REMOTE_PORT } else { OWN_PORT }] =
             Some(Set::of(ranges.iter().map(range).collect()));
-    }
-    if condition.phases != Condition::ANY_PHASE {
-        let phases = Phase::ALL.iter().map(|phase| phase.number());
-        let holding = phases.filter(|n| condition.phases >> n & 1 != 0);
-        sides[PHASE] = Some(holding.map(|n| Set::one(n.into())).collect());
-    }
-    if condition.until != Condition::FOREVER {
-        sides[TIME] = Some(Set::range(0, u128::from(condition.until) - 1));
     }
     sides
 }

@@ -15,7 +15,7 @@ use std::sync::OnceLock;
 const MOST_COMBINATIONS: usize = 100_000;
 
 /// Why a policy cannot be analysed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AnalysisError {
     /// The policy does not compile.
     #[error(transparent)]

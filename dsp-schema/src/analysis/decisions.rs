@@ -8,13 +8,14 @@ use super::change::{Change, ChangeKind, Setting};
 use super::claims::Claim;
 use super::comparison::{PolicyChange, PolicyDifference};
 use super::compiled::Compiled;
+use super::extent::Extent;
 use super::operation::{AccessRequest, Family, Operation, Outcome};
 use super::pairs::{Pairing, Pairs, Targets, classes, unite};
 use super::partition::{Held, Parts, agree, survey};
 use super::paths::{ByPath, WORKLOAD_SOCKET};
 use super::processes::{conditions, describe_outcomes, jobs};
 use super::set::{Ranges, Set};
-use super::space::Space;
+use super::space::{ADDRESS, Space};
 use super::{containers, programs, workloads};
 use crate::policy::ProcessFilter;
 use dsi_engine::condition::CONDITIONAL;
@@ -166,6 +167,8 @@ struct Comparison<'p> {
     /// How many more claims may be visited.
     steps: Cell<usize>,
     incomplete: Cell<bool>,
+    /// Where the family that is being compared can differ.
+    extent: Extent,
 }
 
 impl<'p> Comparison<'p> {
@@ -181,12 +184,26 @@ impl<'p> Comparison<'p> {
             room: CHANGES + CHANGES_PER_RULE * rules,
             steps: Cell::new(STEPS + STEPS_PER_RULE * rules),
             incomplete: Cell::new(false),
+            extent: Extent::unbounded(),
         }
     }
 
     /// Counts these claims against the comparison's work limit. Returns false if the comparison has to stop.
     fn visit(&self, claims: &[Held<'_>]) -> bool {
-        match self.steps.get().checked_sub(claims.len()) {
+        self.spend(claims.len())
+    }
+
+    /// The same for the ranges of addresses that the claims have within a box, before it is cut along them.
+    fn visit_addresses(&self, claims: &[Held<'_>], dimension: usize, within: &Space) -> bool {
+        let sides = claims
+            .iter()
+            .filter_map(|(_, claim)| claim.sides[ADDRESS].as_ref());
+        let ranges = sides.map(|side| side.intersection(within.addresses()).ranges().len());
+        dimension != ADDRESS || self.spend(ranges.sum())
+    }
+
+    fn spend(&self, count: usize) -> bool {
+        match self.steps.get().checked_sub(count) {
             Some(steps) => self.steps.set(steps),
             None => self.incomplete.set(true),
         }
@@ -199,9 +216,13 @@ impl<'p> Comparison<'p> {
             Family::Association => policy.association_claims(),
             _ => &policy.claims,
         });
-        let claims: Vec<Held<'_>> = (policies.into_iter().enumerate())
+        let mut claims: Vec<Held<'_>> = (policies.into_iter().enumerate())
             .flat_map(|(n, claims)| claims.of_family(family).map(move |claim| (n, claim)))
             .collect();
+        if self.before.meta.default_allow() == self.after.meta.default_allow() {
+            self.extent = Extent::of(&claims);
+            claims.retain(|(_, claim)| self.extent.meets(claim));
+        }
         // The built-in zones and each zone that a transition leads to are compared separately. The engine treats the
         // former specially, and a transition to a zone changes nothing for that zone's own processes.
         let special = [ScId::DEFAULT, ScId::OUTSIDE];
@@ -286,6 +307,9 @@ impl<'p> Comparison<'p> {
             let Some((source, target)) = pairs.iter().next() else {
                 continue;
             };
+            if self.extent.between(source, target).is_none() {
+                continue;
+            }
             let changes = match family {
                 Family::Transition => self.transitions(source, target, claims),
                 Family::Hosting => self.hostings(source, claims),
@@ -362,12 +386,17 @@ impl<'p> Comparison<'p> {
     ) -> Vec<([Outcome; 2], Space, Rules)> {
         let policies = [self.before.policy(), self.after.policy()];
         let same_default = self.before.meta.default_allow() == self.after.meta.default_allow();
+        let Some(extent) = self.extent.between(access.source, access.target) else {
+            return Vec::new();
+        };
+        let domain = access.domain().intersection(extent);
         // Where no rule applies, the policy's default decides. Where both policies make the same claims, no decision
         // can differ.
         let skip = |claims: &[Held<'_>], dimension: usize| {
             claims.is_empty()
                 || !self.visit(claims)
                 || (same_default && agree(access.deed.bits(), claims, dimension))
+                || !self.visit_addresses(claims, dimension, &domain)
         };
         // If a more general decision changes in the same way, only that one is listed.
         let general = match path {
@@ -378,7 +407,7 @@ impl<'p> Comparison<'p> {
             _ => Some(access),
         };
         let mut parts = Parts::new(join);
-        survey(claims, &access.domain(), &skip, &mut |space, _| {
+        survey(claims, &domain, &skip, &mut |space, _| {
             let Some(at) = space.point() else { return };
             let [was, is] = policies.map(|policy| access.ask_of_path(&policy, &at, path));
             let outcomes = self.outcomes(access, [was, is]);
@@ -430,6 +459,7 @@ impl<'p> Comparison<'p> {
                 || (same_default
                     && claims.iter().all(is_plain)
                     && agree(u16::MAX, claims, dimension))
+                || !self.visit_addresses(claims, dimension, &access.domain())
         };
         let mut parts = Parts::new(join);
         survey(claims, &access.domain(), &skip, &mut |space, _| {
@@ -645,22 +675,16 @@ impl Compiled {
         if !self.meta.encrypts() {
             return BTreeMap::new();
         }
-        self.entries(|image| {
-            let entries = image.entries::<SystemEntry>().filter(|e| e.marks(ENCRYPT));
-            entries
-                .map(|e| (e.subject, e.rule & !CONDITIONAL))
-                .collect()
-        })
+        let image = Image::from_validated(&self.image, self.meta);
+        let entries = image.entries::<SystemEntry>().filter(|e| e.marks(ENCRYPT));
+        entries
+            .map(|e| (e.subject, e.rule & !CONDITIONAL))
+            .collect()
     }
 
     fn labels(&self) -> Vec<SocketLabelEntry> {
-        self.entries(|image| image.entries().collect())
-    }
-
-    /// Reads entries from the policy's image with `read`; `T::default()` if the image were invalid.
-    fn entries<T: Default>(&self, read: impl FnOnce(&Image<'_>) -> T) -> T {
-        Image::validate(&self.image)
-            .map(|image| read(&image))
-            .unwrap_or_default()
+        Image::from_validated(&self.image, self.meta)
+            .entries()
+            .collect()
     }
 }

@@ -32,10 +32,25 @@ pub enum SetSummary {
 impl SetSummary {
     /// Summarizes `set` as a subset of `whole`; `None` if they are equal.
     fn of(set: &Set, whole: &Set, spell: impl Fn(&Set) -> Vec<String>) -> Option<Self> {
+        Self::of_long(set, whole, |set, _| spell(set))
+    }
+
+    /// The same, where `spell` may stop after a number of members. The gaps of a long list take many more than the list.
+    fn of_long(set: &Set, whole: &Set, spell: impl Fn(&Set, usize) -> Vec<String>) -> Option<Self> {
         if set == whole {
             return None;
         }
-        let (these, others) = (spell(set), spell(&whole.minus(set)));
+        let rest = whole.minus(set);
+        let spell_both = |smaller, larger| {
+            let spelt = spell(smaller, usize::MAX);
+            (spell(larger, spelt.len() + 1), spelt)
+        };
+        let (these, others) = if set.count() <= rest.count() {
+            let (others, these) = spell_both(set, &rest);
+            (these, others)
+        } else {
+            spell_both(&rest, set)
+        };
         Some(if others.len() < these.len() {
             Self::AnyBut(others)
         } else {
@@ -200,7 +215,7 @@ impl<'n> Describer<'n> {
 
     /// Summarizes a set of addresses as networks; `None` if it equals `whole`.
     pub fn addresses(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
-        SetSummary::of(set, whole, networks)
+        SetSummary::of_long(set, whole, networks)
     }
 
     /// Summarizes a set of ports; `None` if it equals `whole`. The word `none` stands for packets without a port.
@@ -211,7 +226,9 @@ impl<'n> Describer<'n> {
     /// Like [`Self::addresses`], with the names of the policy's sets. It is for people; JSON has the members.
     pub fn named_addresses(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
         let [names, _] = self.vocabularies();
-        SetSummary::of(set, whole, |set| names.spell(set, networks))
+        SetSummary::of_long(set, whole, |set, most| {
+            names.spell(set, |part| networks(part, most))
+        })
     }
 
     /// Formats ports with the names of the policy's sets.
@@ -341,8 +358,8 @@ fn runs(set: &Set, call: impl Fn(u128) -> String) -> Vec<String> {
     spelt
 }
 
-/// The fewest networks that hold these addresses and no other, IPv4 first.
-fn networks(set: &Set) -> Vec<String> {
+/// The fewest networks that hold these addresses and no other, IPv4 first. It stops after `most`.
+fn networks(set: &Set, most: usize) -> Vec<String> {
     let ipv4 = Set::range(IPV4.0, IPV4.1);
     let mut spelt = Vec::new();
     for (part, width, is_ipv4) in [
@@ -357,7 +374,7 @@ fn networks(set: &Set) -> Vec<String> {
         };
         for (first, last) in part.ranges() {
             let mut next = Some(*first);
-            while let Some(start) = next.filter(|start| start <= last) {
+            while let Some(start) = next.filter(|start| start <= last && spelt.len() < most) {
                 let aligned = start.trailing_zeros().min(width);
                 let fitting = match (last - start).checked_add(1) {
                     Some(len) => len.ilog2(),

@@ -18,6 +18,7 @@ mod containers;
 mod decisions;
 mod describe;
 mod explain;
+mod extent;
 mod files;
 mod grant;
 mod hosts;

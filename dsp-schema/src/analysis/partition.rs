@@ -21,7 +21,12 @@ pub(super) fn agree(mask: u16, claims: &[Held<'_>], dimension: usize) -> bool {
             .filter(|(held, claim)| *held == policy && claim.names(mask));
         held.map(|(_, claim)| {
             let bits = [claim.allow, claim.deny].map(|bits| bits & mask);
-            (bits, claim.staged, &claim.sides[dimension..])
+            (
+                bits,
+                claim.staged,
+                claim.is_about_metadata(),
+                &claim.sides[dimension..],
+            )
         })
         .collect::<BTreeSet<_>>()
     };
@@ -79,29 +84,36 @@ fn descend<'c>(
 /// Groups all numbers by which of the sets `sides` contain them. Each key lists the indexes of those sets in ascending
 /// order.
 pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<usize>, Ranges> {
-    let mut edges: BTreeMap<u128, Vec<usize>> = BTreeMap::from([(0, Vec::new())]);
+    let mut edges = Vec::new();
     for (n, side) in sides.enumerate() {
         for (first, last) in side.ranges() {
-            edges.entry(*first).or_default().push(n);
-            if let Some(next) = last.checked_add(1) {
-                edges.entry(next).or_default().push(n);
-            }
+            edges.push((*first, n));
+            edges.extend(last.checked_add(1).map(|next| (next, n)));
         }
     }
+    // The stable sort merges the sets, which are sorted already.
+    edges.sort();
     let mut found: BTreeMap<Vec<usize>, Ranges> = BTreeMap::new();
-    let mut within = BTreeSet::new();
-    let mut rest = edges.iter().peekable();
-    while let Some((first, crossed)) = rest.next() {
-        // The ranges of one set never touch, so each range boundary either enters or leaves that set.
-        for n in crossed {
-            if !within.remove(n) {
-                within.insert(*n);
-            }
+    let mut add = |within: &[usize], range| match found.get_mut(within) {
+        Some(ranges) => ranges.push(range),
+        None => drop(found.insert(within.to_vec(), vec![range])),
+    };
+    let mut within = Vec::new();
+    let mut first = 0;
+    for (edge, n) in edges {
+        if edge > first {
+            add(&within, (first, edge - 1));
+            first = edge;
         }
-        let last = rest.peek().map_or(u128::MAX, |(next, _)| *next - 1);
-        let covering = within.iter().copied().collect();
-        found.entry(covering).or_default().push((*first, last));
+        // The ranges of one set never touch, so each range boundary either enters or leaves that set.
+        match within.binary_search(&n) {
+            Ok(at) => {
+                within.remove(at);
+            }
+            Err(at) => within.insert(at, n),
+        }
     }
+    add(&within, (first, u128::MAX));
     found
 }
 

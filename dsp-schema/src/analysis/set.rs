@@ -37,6 +37,14 @@ impl Set {
         Self(whole)
     }
 
+    /// The same for ranges of ScIDs, SnIDs or ports.
+    pub(crate) fn of_runs(runs: impl IntoIterator<Item = (u32, u32)>) -> Self {
+        let ranges = runs
+            .into_iter()
+            .map(|(first, last)| (first.into(), last.into()));
+        Self::of(ranges.collect())
+    }
+
     /// The set's ranges in ascending order.
     pub fn ranges(&self) -> &[(u128, u128)] {
         &self.0

@@ -8,6 +8,9 @@ use crate::policy::{NamedSet, Network, PortRange};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+/// A set with at most so many ranges is named wherever it occurs.
+const SHORT_LIST: usize = 64;
+
 /// The addresses of some networks.
 pub(super) fn addresses_of(networks: &[Network]) -> Set {
     let addresses = |written: &Network| {
@@ -72,6 +75,8 @@ impl Vocabulary {
                 .take_while(move |(it, _)| it.first() <= Some(last))
         };
         let mut near = Vec::from_iter(set.ranges().iter().flat_map(starting_in));
+        // Naming a long list within a few wide ranges would leave all of its gaps to be spelt.
+        near.retain(|(members, _)| members.ranges().len() <= 2 * set.ranges().len() + SHORT_LIST);
         near.sort_by_cached_key(|(it, _)| Reverse(it.count()));
         for (members, label) in near {
             if rest.intersection(members).is_empty() || set.intersection(members) != *members {

@@ -4,8 +4,9 @@
 
 use super::set::Set;
 use dsi_engine::host::DNS_PORT;
+use dsi_engine::image::SetId;
 use dsi_engine::outside::{Address, IPV4_PREFIX};
-use dsi_engine::{Moment, Phase, SnId};
+use dsi_engine::{Moment, Phase, Policy, SnId};
 
 pub(super) const SOURCE_NODE: usize = 0;
 pub(super) const TARGET_NODE: usize = 1;
@@ -154,6 +155,11 @@ pub(super) fn address_of(number: u128) -> Address {
 
 /// The range of the IPv4 addresses among all address numbers.
 pub(super) const IPV4: (u128, u128) = (0xFFFF_0000_0000, 0xFFFF_FFFF_FFFF);
+
+/// The ScIDs, SnIDs or ports of a broad entry's set; `None` for any.
+pub(super) fn numbers_of(policy: &Policy<'_>, set: SetId) -> Option<Set> {
+    (set != SetId::ANY).then(|| Set::of_runs(policy.spans(set).map(|span| span.numbers())))
+}
 
 /// The addresses of a prefix, as the engine matches them: a prefix that is shorter than the IPv4-mapped one does not
 /// cover IPv4.

@@ -16,6 +16,8 @@ pub(crate) fn topics(body: &Body, mut each: impl FnMut((u64, u64))) {
     const PAIR: u64 = u64::MAX;
     let pair = |source: ScId, target: ScId| u64::from(source.0) << 32 | u64::from(target.0);
     match body {
+        // A broad rule counts toward no pair's limits, and can only contradict one with the same lists, which is broad too.
+        _ if body.is_broad() => each((0, PAIR - 3)),
         Body::SocketLabel { .. } => each((0, PAIR - 1)),
         Body::Transition { .. } => each((0, PAIR - 2)),
         Body::Permission(it) if it.is_placed() => {
@@ -64,7 +66,12 @@ pub(super) fn contradictions(rules: &[&Rule], faults: &mut Collector) {
 
 /// Reports an `<allow>` and a `<deny>` with the same lists. If any list differs, the `<deny>` is an exception.
 fn accesses(rules: &[&Rule], faults: &mut Collector) {
-    let mut seen = HashMap::new();
+    // A growing table would hash each long list again and again.
+    let count = rules
+        .iter()
+        .filter(|rule| matches!(rule.body, Body::Access(_)))
+        .count();
+    let mut seen = HashMap::with_capacity(count);
     for &rule in rules {
         let Body::Access(it) = &rule.body else {
             continue;

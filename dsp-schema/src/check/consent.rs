@@ -6,6 +6,8 @@
 //! A grant that the other part does not match is not an error, because an operator must be able to withdraw a grant
 //! unilaterally. It has no effect and causes a warning.
 
+use super::size::Size;
+use crate::diagnostics::Report;
 use crate::policy::{Body, Class, Ends, Nodes, Permissions, Piece, Place, Policy, Rule, Zones};
 use dsi_engine::permission::REQUEST;
 use dsi_engine::{Condition, NetworkPermission, SnId};
@@ -28,12 +30,33 @@ pub(crate) struct Sides<'d> {
 type Side<'d> = (usize, Class, Condition, Option<&'d str>, bool);
 
 impl<'d> Sides<'d> {
-    pub(crate) fn of(policy: &'d Policy) -> Self {
-        let mut this = Self {
+    fn without_grants(policy: &'d Policy) -> Self {
+        Self {
             policy,
             owners: Owners::of(policy),
             granted: HashMap::new(),
-        };
+        }
+    }
+
+    /// The error for the first broad rule whose grants to other parts are too many to match. The index has each pair of zones,
+    /// so these count as if they were expanded.
+    pub(super) fn unmatchable(policy: &'d Policy) -> Option<Report> {
+        let sides = Self::without_grants(policy);
+        let mut size = Size::default();
+        let mut overflow = None;
+        for rule in policy.rules.iter().filter(|rule| rule.body.is_broad()) {
+            rule.body.pieces(|mut piece| {
+                if overflow.is_none() && !sides.met(rule, &piece).is_empty() {
+                    piece.is_broad = false;
+                    overflow = size.add(rule, &stored(rule, piece).extent());
+                }
+            });
+        }
+        overflow
+    }
+
+    pub(crate) fn of(policy: &'d Policy) -> Self {
+        let mut this = Self::without_grants(policy);
         if policy.parts.is_empty() {
             return this;
         }
@@ -79,7 +102,7 @@ impl<'d> Sides<'d> {
         each: &mut dyn FnMut(Piece<'r>),
     ) {
         let mut add = |ends, ports, grant, deny| {
-            let (place, permissions) = (Place::of(None, ports), Permissions { grant, deny });
+            let (place, permissions) = (Place::of(&[], ports), Permissions { grant, deny });
             each(Piece {
                 ends,
                 place,

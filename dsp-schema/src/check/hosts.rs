@@ -116,7 +116,7 @@ fn unresolved(policy: &Policy, found: &mut Collector) {
             if piece.class != Class::Network || grant & asks == 0 || !has_port {
                 return;
             }
-            if counts(policy, &ends.target, piece.place.and_then(|it| it.network)) {
+            if counts(policy, &ends.target, piece.networks()) {
                 served.extend_from_slice(ends.source.runs());
             } else if ports.is_some() {
                 unlisted.extend(ends.target.first().map(|it| (ends.source.clone(), it)));
@@ -149,15 +149,18 @@ fn unresolved(policy: &Policy, found: &mut Collector) {
     }
 }
 
-/// Whether the answers of a server among these can count. `network` limits those outside.
-fn counts(policy: &Policy, servers: &Zones, network: Option<(IpAddr, u8)>) -> bool {
+/// Whether the answers of a server among these can count. `networks` limit those outside, unless there are none.
+fn counts(policy: &Policy, servers: &Zones, networks: &[(IpAddr, u8)]) -> bool {
     let Some(listed) = &policy.resolvers else {
         return servers.is_outside() || servers.contains(ScId::DEFAULT);
     };
     let mut zones = listed.zones.iter();
     let overlaps = |listed: &(IpAddr, u8)| {
-        let [(a, m), (b, n)] = [*listed, network.unwrap_or(*listed)].map(stored_network);
-        a.first(m.min(n)) == b.first(m.min(n))
+        networks.is_empty()
+            || networks.iter().any(|network| {
+                let [(a, m), (b, n)] = [*listed, *network].map(stored_network);
+                a.first(m.min(n)) == b.first(m.min(n))
+            })
     };
     (servers.is_outside() && listed.networks.iter().any(overlaps))
         || zones.any(|it| !it.intersection(servers).is_empty())

@@ -21,4 +21,4 @@ pub(crate) use conflicts::topics;
 pub(crate) use consent::Sides;
 pub(crate) use containers::{MAX_SELECTORS, exclude_each_other};
 pub(crate) use policy::{errors, expanded};
-pub(crate) use size::Size;
+pub(crate) use size::{MAX_OPENINGS, MAX_PORT_RANGES, Size};

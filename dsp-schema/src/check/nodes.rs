@@ -113,7 +113,7 @@ pub(super) fn crowded(policy: &Policy, rules: &[&Rule]) -> Option<Report> {
         let Body::Access(access) = &rule.body else {
             continue;
         };
-        if access.has_names() {
+        if access.has_names() || access.is_broad {
             continue;
         }
         let [sources, targets] = [&access.from, &access.to].map(|end| {

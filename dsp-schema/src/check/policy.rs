@@ -3,7 +3,7 @@
 
 use super::conflicts::contradictions;
 use super::consent::Sides;
-use super::size::{Size, crowded};
+use super::size::{Size, crowded, oversized_perimeter};
 use super::{accounts, containers, delegation, files, hosts, nodes, protocols, workloads};
 use crate::diagnostics::Collector;
 use crate::policy::{Policy, Rule};
@@ -12,7 +12,7 @@ use crate::policy::{Policy, Rule};
 pub(crate) fn errors(policy: &Policy, faults: &mut Collector) -> Size {
     // A policy that is too large to expand gets none of the checks that would expand it.
     let (mut size, mut rules) = (Size::default(), policy.rules.iter());
-    match rules.find_map(|rule| size.add(rule, &rule.body.extent())) {
+    match rules.find_map(|rule| size.add(rule, &rule.extent())) {
         Some(fault) => faults.push(fault),
         None => expanded(policy, &Vec::from_iter(&policy.rules), faults),
     }
@@ -26,7 +26,10 @@ pub(crate) fn errors(policy: &Policy, faults: &mut Collector) -> Size {
 /// contradictions and crowding.
 pub(crate) fn expanded(policy: &Policy, suspects: &[&Rule], faults: &mut Collector) {
     // The limit on port ranges is checked first, because it also bounds the work of matching the grants of two parts.
-    if let Some(fault) = crowded(policy, suspects).or_else(|| nodes::crowded(policy, suspects)) {
+    let excess = crowded(policy, suspects)
+        .or_else(|| nodes::crowded(policy, suspects))
+        .or_else(|| oversized_perimeter(policy));
+    if let Some(fault) = excess {
         return faults.push(fault);
     }
     // Without parts, every rule applies as written.
@@ -34,6 +37,9 @@ pub(crate) fn expanded(policy: &Policy, suspects: &[&Rule], faults: &mut Collect
         delegation::faults(policy, faults);
         workloads::delegated(policy, faults);
         containers::delegated(policy, faults);
+        if let Some(fault) = Sides::unmatchable(policy) {
+            return faults.push(fault);
+        }
         let (sides, mut size) = (Sides::of(policy), Size::default());
         for rule in &policy.rules {
             let mut overflow = None;

@@ -4,7 +4,7 @@
 use super::consent::Sides;
 use crate::diagnostics::{Collector, Problem};
 use crate::policy::{
-    Access, Body, Class, KernelRight, Peers, Permissions, Piece, Policy, Rule, Zones,
+    Access, Body, Class, KernelRight, Network, Peers, Permissions, Piece, Policy, Rule, Zones,
 };
 use dsi_engine::outside::Address;
 use dsi_engine::protocols::{SCTP, VRRP};
@@ -17,23 +17,34 @@ const MOST_STEPS: usize = 10_000_000;
 
 /// The far end of a zone's packets.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Peer {
+pub(crate) enum Peer<'d> {
     Nodes,
-    /// A network outside; `None` for any address.
-    Outside(Option<(IpAddr, u8)>),
+    /// Networks outside; none for any address.
+    Outside(&'d [Network]),
 }
 
-impl Peer {
+impl Peer<'_> {
     fn covers(self, other: Self) -> bool {
+        let is_within = |&(inner, more): &Network, &(own, bits): &Network| {
+            let prefix = bits + if own.is_ipv4() { 96 } else { 0 };
+            own.is_ipv4() == inner.is_ipv4()
+                && bits <= more
+                && Address::of(own).first(prefix) == Address::of(inner).first(prefix)
+        };
         match (self, other) {
-            (Self::Outside(None), Self::Outside(_)) => true,
-            (Self::Outside(Some((own, bits))), Self::Outside(Some((inner, more)))) => {
-                let prefix = bits + if own.is_ipv4() { 96 } else { 0 };
-                own.is_ipv4() == inner.is_ipv4()
-                    && bits <= more
-                    && Address::of(own).first(prefix) == Address::of(inner).first(prefix)
-            }
+            (Self::Outside([]), Self::Outside(_)) => true,
+            (Self::Outside(own), Self::Outside(inner @ [_, ..])) => inner
+                .iter()
+                .all(|inner| own.iter().any(|own| is_within(inner, own))),
             _ => self == other,
+        }
+    }
+
+    /// How many networks [`Self::covers`] compares, at least one.
+    fn steps(self) -> usize {
+        match self {
+            Self::Outside(networks) => networks.len().max(1),
+            Self::Nodes => 1,
         }
     }
 }
@@ -45,7 +56,7 @@ pub(crate) struct Effect<'d> {
     pub(crate) zone: ScId,
     /// Whether the rule has the zone in `from`.
     pub(crate) is_client: bool,
-    pub(crate) peer: Peer,
+    pub(crate) peer: Peer<'d>,
     /// The first and last protocol.
     pub(crate) protocols: (u16, u16),
 }
@@ -179,7 +190,7 @@ fn with_protocols(policy: &Policy) -> impl Iterator<Item = (&Rule, &Access)> {
 }
 
 /// Adds the effects of a piece whose ports are protocols.
-fn add<'d>(policy: &Policy, rule: &'d Rule, piece: &Piece<'_>, found: &mut Vec<Effect<'d>>) {
+fn add<'d>(policy: &Policy, rule: &'d Rule, piece: &Piece<'d>, found: &mut Vec<Effect<'d>>) {
     let Piece {
         ends,
         place,
@@ -188,7 +199,7 @@ fn add<'d>(policy: &Policy, rule: &'d Rule, piece: &Piece<'_>, found: &mut Vec<E
     } = piece;
     let allow = permissions.grant != 0;
     let peer = match ends.has_outside() {
-        true => Peer::Outside(place.and_then(|it| it.network)),
+        true => Peer::Outside(piece.networks()),
         false => Peer::Nodes,
     };
     let protocols = place.and_then(|it| it.ports).unwrap_or((0, u8::MAX.into()));
@@ -383,8 +394,9 @@ fn overridden(effects: &[Effect<'_>], found: &mut Collector) {
         let denies = denies
             .get(&grant.zone)
             .filter(|_| grant.allow && steps < MOST_STEPS)?;
-        steps += denies.len();
-        let deny = denies.iter().find(|deny| {
+        steps += grant.peer.steps() * denies.iter().map(|deny| deny.peer.steps()).sum::<usize>();
+        let mut denies = denies.iter().take_while(|_| steps < MOST_STEPS);
+        let deny = denies.find(|deny| {
             deny.peer.covers(grant.peer)
                 && deny.protocols.0 <= grant.protocols.0
                 && grant.protocols.1 <= deny.protocols.1

@@ -183,12 +183,14 @@ impl Piece<'_> {
     /// Whether this piece covers everything that the other covers. A network or path covers only the identical one, and
     /// an absent one covers all.
     fn covers(&self, other: &Self) -> bool {
-        let [network, other_network] = [self, other].map(|it| it.place?.network);
+        let [networks, others] = [self.networks(), other.networks()];
+        let has_networks =
+            || !others.is_empty() && others.iter().all(|network| networks.contains(network));
         let has_ports = |(first, last)| other.ports().is_some_and(|(a, b)| first <= a && b <= last);
         self.ends.source.covers(&other.ends.source)
             && self.ends.target.covers(&other.ends.target)
             && self.class == other.class
-            && (network.is_none() || network == other_network)
+            && (networks.is_empty() || has_networks())
             && self.ports().is_none_or(has_ports)
             && (self.path.is_none() || self.path == other.path)
             && self.ends.source_nodes.covers(&other.ends.source_nodes)

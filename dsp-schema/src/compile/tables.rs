@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Builds the tables of an image from rules. A rule about groups becomes one entry for each combination, and each entry
-//! carries the rule's number.
+//! Builds the tables of an image from rules. A rule about groups becomes one entry for each combination, unless it is
+//! broad. Each entry carries the rule's number.
 
-use super::image::{ContainerRule, Draft, Named, UnixRule, Workload};
+use super::broad::BroadPieces;
+use super::image::{Broad, ContainerRule, Draft, Named, UnixRule, Workload};
 use crate::bloom;
 use crate::check::Sides;
 use crate::policy::{
@@ -44,7 +45,16 @@ pub(super) fn draft<'d>(policy: &'d Policy, sides: &Sides<'_>, input: &CompileIn
     };
     for rule in &policy.rules {
         let number = rule.number();
-        sides.effects(rule, |piece| tables.add_piece(rule, number, &piece));
+        let mut broad = BroadPieces::default();
+        sides.effects(rule, |piece| {
+            tables.mark_sctp(rule, &piece);
+            if piece.is_broad && piece.class != Class::Protocol {
+                broad.add(&piece, number);
+            } else {
+                tables.add_piece(rule, number, &piece);
+            }
+        });
+        tables.broad.extend(broad.finish());
         tables.add_rule(rule);
     }
     tables.finish(policy, input)
@@ -62,6 +72,7 @@ struct Tables<'d> {
     sockets: Merged<(ScId, SnId, ScId)>,
     networks: Merged<Tuple>,
     placed: Merged<Placed>,
+    broad: Vec<Broad<'d>>,
     unix: Merged<(ScId, ScId, &'d str)>,
     /// The selectors, each with what keeps it apart from identical ones.
     workloads: BTreeMap<(Selector, Option<u32>), (ScId, u32)>,
@@ -90,13 +101,7 @@ impl<'d> Tables<'d> {
                 tuples(ends, |tuple| self.networks.add(tuple, permissions, rule))
             }
             (Class::Network, Some(place)) => {
-                self.placed.add_placed(ends, &place, permissions, rule);
-                if permissions.grant & ASSOCIATE != 0 {
-                    let zones = source.iter().chain(target.iter());
-                    for zone in zones.filter(|it| *it != ScId::OUTSIDE) {
-                        self.mark(zone, SCTP_SOCKETS, of);
-                    }
-                }
+                self.placed.add_placed(ends, &place, permissions, rule)
             }
             (Class::Process, _) => accesses(source, nodes, target, |key| match piece.path {
                 Some(path) => {
@@ -111,6 +116,16 @@ impl<'d> Tables<'d> {
             }),
             // The module `protocols` builds these entries.
             (Class::Protocol, _) => {}
+        }
+    }
+
+    /// Gives SCTP sockets to the zones at both ends of a grant of associations.
+    fn mark_sctp(&mut self, rule: &Rule, piece: &Piece<'_>) {
+        if piece.class == Class::Network && piece.permissions.grant & ASSOCIATE != 0 {
+            let zones = piece.ends.source.iter().chain(piece.ends.target.iter());
+            for zone in zones.filter(|zone| *zone != ScId::OUTSIDE) {
+                self.mark(zone, SCTP_SOCKETS, rule);
+            }
         }
     }
 
@@ -266,6 +281,7 @@ impl<'d> Tables<'d> {
         let (ports, outsides) = self.placed.split();
         Draft {
             ports,
+            broad: self.broad,
             workloads: self
                 .workloads
                 .into_iter()

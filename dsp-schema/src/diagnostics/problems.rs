@@ -39,9 +39,10 @@ impl Id {
 }
 
 impl Problem {
-    pub(crate) fn too_large(len: usize) -> Self {
-        let message =
-            format!("the document is too large: {len} bytes, and the limit is {MAX_SOURCE_LEN}");
+    pub(crate) fn too_large() -> Self {
+        let message = format!(
+            "the document is too large: the limit is {MAX_SOURCE_LEN} bytes, with all included files"
+        );
         let help = "remove repeated rules, or use port ranges and named zones";
         Self::new("too-large", message, help)
     }

@@ -56,7 +56,7 @@ pub(super) fn checked(
     unpack: Unpack,
 ) -> Result<(Policy, Setting, Size), Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
-        return Err(refuse(name, "", Problem::too_large(bytes.len()), 0..0));
+        return Err(Diagnostics::too_large(name));
     }
     let Ok(files) = unpack(name, bytes) else {
         return Err(refuse(name, "", Problem::bad_files(), 0..0));
@@ -69,6 +69,13 @@ pub(super) fn checked(
         }
     }
     Err(Diagnostics::new(draft.source, draft.faults))
+}
+
+impl Diagnostics {
+    /// The error for a policy whose files have more than [`MAX_SOURCE_LEN`] bytes.
+    pub fn too_large(name: &str) -> Self {
+        refuse(name, "", Problem::too_large(), 0..0)
+    }
 }
 
 fn refuse(name: &str, text: &str, problem: Problem, span: Range<usize>) -> Diagnostics {

@@ -7,7 +7,7 @@ use super::reader::Reader;
 use super::sets::Member;
 use super::values::Zone;
 use crate::diagnostics::{Position, Problem};
-use crate::policy::{ACCEPTABLE, Body, Class, Ends, Permission, Rule, Zones};
+use crate::policy::{ACCEPTABLE, Body, Class, Defaults, Ends, Permission, Rule, Zones};
 use crate::text::is_separator;
 use dsi_engine::{
     Condition, NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission,
@@ -146,7 +146,7 @@ impl Reader<'_> {
         );
         let xml_id = self.rule_id(node, ids);
         let condition = self.condition(node);
-        let body = match element {
+        let mut body = match element {
             "socket_label" => self.socket_label(node),
             "socket_permission" => self.local_permission(node, Class::Socket),
             "network_permission" => self.network_permission(node),
@@ -159,6 +159,9 @@ impl Reader<'_> {
             "allow" | "deny" => self.access(node),
             _ => self.hosting(node),
         };
+        if self.defaults == Defaults::Safe {
+            body.iter_mut().for_each(Body::choose_breadth);
+        }
         let encrypted = body
             .as_ref()
             .is_some_and(|body| self.is_encrypted(node, body));
@@ -414,6 +417,7 @@ impl Reader<'_> {
             networks: networks?,
             ports: ports?,
             permissions: permissions?,
+            is_broad: false,
         }))
     }
 

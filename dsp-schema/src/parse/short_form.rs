@@ -5,9 +5,10 @@ use super::elements::Value;
 use super::groups::range_of;
 use super::reader::Reader;
 use super::values::{Zone, is_netmask};
-use crate::diagnostics::{Id, Problem, shown};
+use crate::diagnostics::{Id, MAX_ERRORS, Problem, nearest, shown};
 use crate::policy::{
-    Body, ContainerSelector, Context, Nodes, Peers, ProgramDigest, Selector, Zones, is_program_path,
+    Body, ContainerSelector, Context, Nodes, Peers, ProgramDigest, Selector, Zones, host_pattern,
+    is_program_path,
 };
 use dsi_engine::{Mode, ScId};
 use roxmltree::Node;
@@ -188,6 +189,19 @@ impl Reader<'_> {
             {
                 let networks = reader.members(item, Self::listed_network)?;
                 peers.networks.extend_from_slice(&networks);
+            } else if attribute == "to" && reader.is_host_name(&item.text) {
+                let message = format!(
+                    "{} is not a zone, and looks like a host name",
+                    shown(&item.text)
+                );
+                let help = format!(
+                    "to allow it, write to=\"outside\" names=\"{}\"",
+                    shown(&item.text)
+                );
+                return reader.none(
+                    Problem::new("unknown-name", message, help),
+                    item.span.clone(),
+                );
             } else {
                 zones.push(reader.listed_zones(item)?);
             }
@@ -200,6 +214,17 @@ impl Reader<'_> {
         peers.networks.sort_unstable();
         peers.networks.dedup();
         Some(peers)
+    }
+
+    /// Whether a word names nothing in the policy, resembles none of its zones, and is a host name under a known suffix.
+    fn is_host_name(&self, word: &str) -> bool {
+        let zones = &self.declared.zones_of;
+        !zones.contains_key(word)
+            && word.contains('.')
+            && psl::suffix(word.as_bytes()).is_some_and(|suffix| suffix.is_known())
+            && host_pattern(word).is_some()
+            && self.faults.len() <= MAX_ERRORS
+            && nearest(word, zones.keys().map(String::as_str)).is_none()
     }
 
     pub(super) fn listed_network(&mut self, item: &Value) -> Option<(IpAddr, u8)> {

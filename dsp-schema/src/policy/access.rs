@@ -30,6 +30,8 @@ pub struct Access {
     /// Whether the rule is a `<deny>` without traffic attributes that also covers AF_UNIX sockets, processes and other
     /// IP protocols between its zones. Under the former defaults, none does.
     pub closes_all: bool,
+    /// Whether the rule is [broad](super::Body::is_broad).
+    pub is_broad: bool,
 }
 
 impl Access {
@@ -60,6 +62,16 @@ impl Peers {
     pub(crate) fn remotes(&self) -> impl Iterator<Item = Option<Network>> + Clone {
         let networks = self.networks.iter().copied().map(Some);
         networks.chain(self.outside.then_some(None))
+    }
+
+    /// The number of those.
+    pub(crate) fn remote_count(&self) -> u64 {
+        self.networks.len() as u64 + u64::from(self.outside)
+    }
+
+    /// The number of zones.
+    pub(crate) fn zone_count(&self) -> u64 {
+        self.zones.as_ref().map_or(0, Zones::count)
     }
 }
 

@@ -126,7 +126,7 @@ impl Merged<Placed> {
     pub(crate) fn add_placed(
         &mut self,
         ends: &Ends,
-        place: &Place,
+        place: &Place<'_>,
         permissions: Permissions,
         rule: u32,
     ) {
@@ -158,12 +158,12 @@ pub(crate) fn stored_network((address, bits): (IpAddr, u8)) -> (Address, u8) {
 }
 
 /// A rule's networks as the image stores them. A rule that names no network gets two: all IPv4 and all IPv6 addresses.
-fn networks_of(place: &Place) -> Vec<(Address, u8)> {
-    match place.network {
-        Some(network) => vec![stored_network(network)],
-        None => vec![
+fn networks_of(place: &Place<'_>) -> Vec<(Address, u8)> {
+    match place.networks {
+        [] => vec![
             (Address::of(Ipv4Addr::UNSPECIFIED.into()), IPV4_PREFIX),
             (Address::of(Ipv6Addr::UNSPECIFIED.into()), 0),
         ],
+        networks => networks.iter().copied().map(stored_network).collect(),
     }
 }

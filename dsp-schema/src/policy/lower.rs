@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Lowers the rules that grant or deny permissions to *pieces*, which the checks and the compiler work on.
 
-use super::access::{Access, Traffic};
+use super::access::{Access, Peers, Traffic};
 use super::kernel::KernelRule;
 use super::members::{Zones, join};
 use super::permission::{Class, Ends, Permission, Permissions, Place};
 use super::rule::Body;
-use super::sets::PortRange;
+use super::sets::{Network, PortRange};
 use dsi_engine::permission::{ASSOCIATE, CHROOT, CLOSED, REQUEST};
 use dsi_engine::unix::{UNIX_MASK, ZONE_SOCKETS};
 use dsi_engine::{NetworkPermission, ProcessPermission, ScId, SocketPermission};
@@ -16,20 +16,22 @@ const CONNECT: u16 = NetworkPermission::Connect.bit();
 /// The port of packets that have none.
 const PING: PortRange = (0, 0);
 
-/// Permissions of one class for at most one network, range of ports and socket path. A piece can say a little more than
+/// Permissions of one class for at most one list of networks, range of ports and socket path. A piece can say a little more than
 /// the long form can: it may hold the bits [`REQUEST`], [`ASSOCIATE`], [`CHROOT`] and [`CLOSED`], and port 0.
 #[derive(Clone, Debug)]
 pub(crate) struct Piece<'r> {
     pub(crate) class: Class,
     pub(crate) ends: Ends,
     /// For [`Class::Protocol`], the ports are the numbers of protocols.
-    pub(crate) place: Option<Place>,
+    pub(crate) place: Option<Place<'r>>,
     /// The AF_UNIX socket that a process permission is limited to.
     pub(crate) path: Option<&'r str>,
     pub(crate) permissions: Permissions,
+    /// Whether the image stores the piece's sets, and not their combinations.
+    pub(crate) is_broad: bool,
 }
 
-impl Piece<'_> {
+impl<'r> Piece<'r> {
     const fn new(class: Class, ends: Ends, permissions: Permissions) -> Self {
         Self {
             class,
@@ -37,7 +39,13 @@ impl Piece<'_> {
             place: None,
             path: None,
             permissions,
+            is_broad: false,
         }
+    }
+
+    /// The networks outside; empty for any address.
+    pub(crate) fn networks(&self) -> &'r [Network] {
+        self.place.map_or(&[], |place| place.networks)
     }
 
     /// The target's ports; `None` for any.
@@ -64,17 +72,24 @@ impl Body {
 
 impl Permission {
     #[inline]
-    fn pieces<'r>(&self, mut each: impl FnMut(Piece<'r>)) {
-        for network in members_or_any(&self.networks) {
+    fn pieces<'r>(&'r self, mut each: impl FnMut(Piece<'r>)) {
+        for networks in places(&self.networks, self.networks.is_empty(), self.is_broad) {
             for ports in members_or_any(&self.ports) {
                 let piece = Piece::new(self.class, self.ends.clone(), self.permissions);
                 each(Piece {
-                    place: Place::of(network, ports),
+                    place: Place::of(networks, ports),
+                    is_broad: self.is_broad,
                     ..piece
                 });
             }
         }
     }
+}
+
+/// The networks of each piece: all at once for a broad rule, and otherwise one by one. An empty list stands for any address.
+fn places(networks: &[Network], has_any: bool, is_broad: bool) -> impl Iterator<Item = &[Network]> {
+    let len = if is_broad { networks.len().max(1) } else { 1 };
+    networks.chunks(len).chain(has_any.then_some(&[][..]))
 }
 
 /// The members of a list, or one `None` if it is empty.
@@ -121,7 +136,10 @@ impl Access {
                 && let Some(nodes) = self.from_nodes.intersection(&self.to_nodes)
             {
                 let ends = Ends::local(from.clone(), nodes, to.clone());
-                each(Piece::new(Class::Process, ends, self.permissions(CLOSED)));
+                each(Piece {
+                    is_broad: self.is_broad,
+                    ..Piece::new(Class::Process, ends, self.permissions(CLOSED))
+                });
             }
             for path in &self.traffic.unix {
                 // The parser has checked that the lists of a rule with `unix` share a node.
@@ -138,8 +156,8 @@ impl Access {
     }
 
     /// The pieces between the zones, to the peers outside, and from them.
-    fn packets<'r>(&self, class: Class, services: &Services, each: &mut dyn FnMut(Piece<'r>)) {
-        let mut add = |source: &Zones, target: &Zones, network| {
+    fn packets<'r>(&'r self, class: Class, services: &Services, each: &mut dyn FnMut(Piece<'r>)) {
+        let mut add = |source: &Zones, target: &Zones, networks: &'r [Network]| {
             let ends = Ends {
                 source: source.clone(),
                 source_nodes: self.from_nodes.clone(),
@@ -153,20 +171,22 @@ impl Access {
                     u16::from(is_udp && ends.has_outside()) * NetworkPermission::Multicast.bit();
                 let piece = Piece::new(class, ends.clone(), self.permissions(bits | multicast));
                 each(Piece {
-                    place: Place::of(network, *ports),
+                    place: Place::of(networks, *ports),
+                    is_broad: self.is_broad,
                     ..piece
                 });
             }
         };
         let (from, to, outside) = (&self.from.zones, &self.to.zones, Zones::one(ScId::OUTSIDE));
         if let (Some(from), Some(to)) = (from, to) {
-            add(from, to, None);
+            add(from, to, &[]);
         }
+        let remotes = |end: &'r Peers| places(&end.networks, end.outside, self.is_broad);
         if let Some(from) = from {
-            self.to.remotes().for_each(|it| add(from, &outside, it));
+            remotes(&self.to).for_each(|networks| add(from, &outside, networks));
         }
         if let Some(to) = to {
-            self.from.remotes().for_each(|it| add(&outside, to, it));
+            remotes(&self.from).for_each(|networks| add(&outside, to, networks));
         }
     }
 

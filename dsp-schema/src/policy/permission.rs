@@ -4,7 +4,6 @@
 use super::members::{Nodes, Zones};
 use super::sets::{Network, PortRange};
 use dsi_engine::ScId;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 /// What some permissions are about.
@@ -49,6 +48,8 @@ pub struct Permission {
     pub ports: Arc<[PortRange]>,
     /// The granted and denied permissions.
     pub permissions: Permissions,
+    /// Whether the rule is [broad](super::Body::is_broad).
+    pub is_broad: bool,
 }
 
 impl Permission {
@@ -60,6 +61,7 @@ impl Permission {
             networks: Arc::default(),
             ports: Arc::default(),
             permissions,
+            is_broad: false,
         }
     }
 
@@ -88,17 +90,17 @@ impl Permissions {
 
 /// Addresses outside of the cluster, and the ports of a rule's target. Between two zones it has ports only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct Place {
-    /// The network's first address and prefix length; `None` for any address.
-    pub network: Option<(IpAddr, u8)>,
+pub(crate) struct Place<'r> {
+    /// The networks; empty for any address. Only a broad rule has several in one place.
+    pub networks: &'r [Network],
     /// The first and last port; `None` for any port.
     pub ports: Option<(u16, u16)>,
 }
 
-impl Place {
-    /// Combines a network and ports; `None` if both are absent.
-    pub(crate) fn of(network: Option<(IpAddr, u8)>, ports: Option<(u16, u16)>) -> Option<Self> {
-        (network.is_some() || ports.is_some()).then_some(Self { network, ports })
+impl<'r> Place<'r> {
+    /// Combines networks and ports; `None` if both are absent.
+    pub(crate) fn of(networks: &'r [Network], ports: Option<(u16, u16)>) -> Option<Self> {
+        (!networks.is_empty() || ports.is_some()).then_some(Self { networks, ports })
     }
 }
 

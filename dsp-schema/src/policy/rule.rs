@@ -243,6 +243,16 @@ impl Body {
         }
     }
 
+    /// Whether the rule has so many combinations of zones, nodes and networks that the image stores their sets instead. That
+    /// needs the safe defaults, and applies to traffic and to what a `<deny>` closes, but not to the names of AF_UNIX sockets.
+    pub const fn is_broad(&self) -> bool {
+        match self {
+            Self::Access(access) => access.is_broad,
+            Self::Permission(permission) => permission.is_broad,
+            _ => false,
+        }
+    }
+
     /// Whether the rule is in the short form, that is, outside `<rules>`.
     pub(crate) const fn is_short(&self) -> bool {
         !matches!(

@@ -484,10 +484,7 @@ fn an_oversized_rule_is_refused_before_it_is_expanded() {
         message.contains("4294962295 x 3 x 4294962295 = "),
         "{message}"
     );
-    assert!(
-        message.contains("the kernel accepts at most 67108864 bytes"),
-        "{message}"
-    );
+    assert!(message.contains("the limit is 33554432 bytes"), "{message}");
     // Each rule alone would fit, so the error names the rule that exceeds the limit. An oversized policy is not checked
     // for contradictions.
     let some = |permission: &str| {
@@ -505,7 +502,7 @@ fn an_oversized_rule_is_refused_before_it_is_expanded() {
     Policy::parse("policy.xml", document(contexts, &some("send")).as_bytes()).unwrap();
     one(
         &contexts.replace("2009", "1009"),
-        &format!("{}{first}{second}{second}{second}", some("connect")),
+        &format!("{}{first}{}", some("connect"), second.repeat(5)),
         "too-many-entries",
         "transition",
     );

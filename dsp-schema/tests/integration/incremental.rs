@@ -357,8 +357,8 @@ fn the_short_form_around_the_rules_is_read_again() {
             "<deny from='z' to='ten'/><deny from='z' to='twenty'/></DSP>",
         );
     let rules = hostings(20).join("\n");
-    let ports: String = (1..=64).map(|n| format!("{} ", 2 * n)).collect();
-    let port = "<network_permission><source_ScID>7</source_ScID><target_ScID>31</target_ScID><port>999</port></network_permission>";
+    let ports: String = (1..=1024).map(|n| format!("{} ", 2 * n)).collect();
+    let port = "<network_permission><source_ScID>7</source_ScID><target_ScID>31</target_ScID><port>9999</port></network_permission>";
     let with_port = text.replace("<hosting><SnID>9<", &format!("{port}<hosting><SnID>9<"));
     for (from, to, expected) in [
         (
@@ -542,7 +542,7 @@ fn a_new_rule_is_checked_against_unchanged_rules() {
 #[test]
 fn rules_that_stay_count_towards_the_size_of_the_image() {
     // A hosting entry in the image has 12 bytes, and each zone needs two entries.
-    let zones = dsi_engine::image::MAX_LEN / 40;
+    let zones = dsi_engine::image::MAX_LEN / 20;
     let many = format!("<contexts><context ScID='100-{zones}' name='many'/>");
     let rule = "<hosting><SnID>1</SnID><ScID>many</ScID></hosting>";
     let text = |last| around(rule, last).replace("<contexts>", &many);

@@ -4,6 +4,7 @@
 mod accounts;
 mod analysis;
 mod analysis_short_form;
+mod broad;
 mod containers;
 mod defaults;
 mod diagnostics;

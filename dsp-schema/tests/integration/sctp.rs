@@ -27,7 +27,7 @@ fn can(policy: &Compiled, text: &str) -> &'static str {
 #[test]
 fn errors_and_warnings_are_those_of_tcp() {
     let allow = "<allow from='a' to='b' sctp='3868'/>\n";
-    let many = String::from_iter((1..=65).map(|it| format!("{} ", 2 * it)));
+    let many = String::from_iter((1..=1025).map(|it| format!("{} ", 2 * it)));
     for (rules, expected) in [
         (allow, ""),
         ("<allow from='a' to='b' sctp='0'/>", "bad-port@2"),

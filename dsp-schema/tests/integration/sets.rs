@@ -252,7 +252,7 @@ fn a_file_uses_its_own_sets_and_the_main_documents() {
 }
 
 #[test]
-fn sets_that_multiply_beyond_the_limits_are_refused() {
+fn sets_do_not_multiply_but_their_uses_are_limited() {
     let addresses = (0..60_000).map(|n| format!("10.0.{}.{} ", n / 250, n % 250));
     let ports = (1..60).map(|n| format!("{} ", 2 * n));
     let sets = format!(
@@ -268,10 +268,7 @@ fn sets_that_multiply_beyond_the_limits_are_refused() {
         )
     };
     assert_eq!(with(rule("<address>many</address>")), "");
-    assert_eq!(
-        with(rule("<address>many</address><port>all</port>")),
-        "too-many-entries@2"
-    );
+    assert_eq!(with(rule("<address>many</address><port>all</port>")), "");
     let copies = with("<allow from='many' to='a'/>".repeat(70));
     assert!(copies.contains("groups-too-large@2"), "{copies}");
 }

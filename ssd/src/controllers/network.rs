@@ -1,12 +1,12 @@
 //! Stores the managers' address and tunnel reports, in batches. It also enables the network state of an upgraded cluster,
 //! and evaluates refused addresses again when the policy changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_engine::image::{Image, ImageError, OutsideEntry};
+use dsi_engine::image::{Image, ImageError, OutsideEntry, SetId};
 use dsi_engine::outside::{Address, MAX_PREFIX};
 use ipnet::IpNet;
 use tokio::time::sleep;
@@ -92,15 +92,24 @@ impl OutsideRules {
 }
 
 fn networks_of(image: &Image<'_>) -> PrefixMap<()> {
-    let network = |entry: OutsideEntry| {
-        let Address(high, low) = entry.address;
+    let network = |(Address(high, low), prefix): (Address, u8)| {
         let address = Ipv6Addr::from_bits(u128::from(high) << 64 | u128::from(low));
         let address: IpAddr = address.to_canonical();
         let unused = MAX_PREFIX - IpNet::from(address).max_prefix_len();
-        let net = IpNet::new(address, entry.prefix.checked_sub(unused)?).ok()?;
+        let net = IpNet::new(address, prefix.checked_sub(unused)?).ok()?;
         (net.prefix_len() > 0).then_some(net)
     };
-    image.entries().filter_map(network).collect()
+    let policy = image.policy();
+    let lists = policy
+        .broad_entries()
+        .filter(|entry| entry.lane.has_outside());
+    let lists = BTreeSet::from_iter(lists.map(|entry| entry.far.0));
+    let listed = lists.into_iter().flat_map(|set| policy.spans(SetId(set)));
+    let single = image
+        .entries()
+        .map(|entry: OutsideEntry| (entry.address, entry.prefix));
+    let all = single.chain(listed.map(|span| (span.first, span.prefix())));
+    all.filter_map(network).collect()
 }
 
 /// Stores the managers' network reports while this server is the leader. Calls `alarm` once for each refused attempt to
@@ -377,5 +386,29 @@ pub async fn show(context: &Context, metrics: &Metrics) {
         }
         metrics.tunnel_errors.set(errors);
         sleep(5 * RETRY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_networks_of_a_broad_rule_are_named_like_those_of_any_other() {
+        let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+            <contexts><context ScID="100-399" name="many"/></contexts>
+            <allow from="many" to="10.0.0.0/8 10.0.1.5" tcp="443"/></DSP>"#;
+        let policy = dsp_schema::Policy::parse("policy", source.as_bytes()).unwrap();
+        assert!(policy.rules[0].body.is_broad());
+        let image = policy.compile_for_boot([7; 16]).unwrap();
+        let rules = OutsideRules {
+            networks: Arc::new(networks_of(&Image::validate_for_boot(&image).unwrap())),
+            ..OutsideRules::default()
+        };
+        let [named, within, other, wide] =
+            ["10.0.1.5/32", "10.0.1.6/32", "11.0.0.1/32", "10.0.0.0/8"]
+                .map(|text| text.parse::<IpNet>().unwrap());
+        let found = rules.naming([named, within, other].into_iter());
+        assert_eq!(found, BTreeMap::from([(named, named), (within, wide)]));
     }
 }

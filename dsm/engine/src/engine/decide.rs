@@ -346,7 +346,7 @@ impl Policy<'_> {
             return decision;
         }
         let forth = self.find_between(sender, receiver, SEND | REQUEST, remote);
-        if forth.is_granted() && !self.has_network_denies() {
+        if forth.is_granted() && !self.meta().receive_denies {
             return self.settle(forth, false);
         }
         let back = self.find_between(receiver, sender, RECEIVE, &remote.back(sender, receiver));

@@ -61,6 +61,16 @@ impl Address {
     pub const fn is_ipv4(self) -> bool {
         self.0 == 0 && self.1 >> 32 == 0xFFFF
     }
+
+    /// The length of the prefix that covers its whole family. A shorter prefix does not match it.
+    #[inline]
+    pub const fn family_prefix(self) -> u8 {
+        if self.is_ipv4() {
+            IPV4_PREFIX
+        } else {
+            0
+        }
+    }
 }
 
 /// The addresses at which clouds give a machine its credentials and user data.
@@ -114,11 +124,16 @@ impl Prefixes {
         }
     }
 
+    /// The shortest length in the set that has at least `bits`.
     #[inline]
-    pub(super) fn has(&self, bits: u8) -> bool {
-        self.0
-            .get(usize::from(bits / 64))
-            .is_some_and(|word| word >> (bits % 64) & 1 != 0)
+    pub(super) fn shortest_from(&self, mut bits: u8) -> Option<u8> {
+        // The set has three words, so this takes at most three steps.
+        loop {
+            match self.0.get(usize::from(bits / 64))? >> (bits % 64) {
+                0 => bits = (bits | 63).wrapping_add(1),
+                rest => return Some(bits.wrapping_add(rest.trailing_zeros() as u8)),
+            }
+        }
     }
 }
 

@@ -5,18 +5,19 @@ use crate::analysis::allow::Traffic;
 use crate::analysis::files::{always, periods};
 use crate::analysis::nodes::{limit, split};
 use crate::analysis::partition::{Parts, slices};
-use crate::analysis::space::{ADDRESS, SOURCE_NODE, network};
+use crate::analysis::space::{ADDRESS, SOURCE_NODE, network, numbers_of};
 use crate::analysis::{
     Answer, Case, Compiled, Describer, End, Finding, Grant, Obstacle, Operation, Point, Question,
     Set, Space, Step, Verdict, When, Within,
 };
 use crate::check::protocols::bare_denies;
 use crate::policy::Peers;
+use dsi_engine::broad::{self, BroadPermission};
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{NodeLimit, OutsideEntry, SystemEntry};
 use dsi_engine::permission::SCTP_SOCKETS;
 use dsi_engine::protocols::{Far, MASK, Opener, SCTP};
-use dsi_engine::{Condition, Decision, Image, Reason, ScId, SnId, SocketPermission};
+use dsi_engine::{Condition, Decision, Image, Policy, Reason, ScId, SnId, SocketPermission};
 use std::collections::BTreeMap;
 
 /// May the source send packets of a protocol to the target? Without a target: may it create that protocol's sockets?
@@ -71,10 +72,46 @@ impl ProtocolQuestion {
     }
 }
 
+/// A broad entry for protocols, which is about some networks outside.
+pub(in crate::analysis) struct ProtocolList {
+    pub(in crate::analysis) zones: Set,
+    pub(in crate::analysis) addresses: Set,
+    pub(in crate::analysis) protocols: Set,
+    pub(in crate::analysis) rule: u32,
+}
+
+impl ProtocolList {
+    pub(in crate::analysis) fn all(policy: Policy<'_>) -> impl Iterator<Item = Self> {
+        broad::permissions(policy).filter_map(
+            move |BroadPermission {
+                      entry,
+                      sources,
+                      targets,
+                  }| {
+                ((entry.allow | entry.deny) & MASK != 0).then_some(())?;
+                Some(Self {
+                    zones: Set::of_runs(if entry.lane.is_of_source() {
+                        sources
+                    } else {
+                        targets
+                    }),
+                    addresses: policy
+                        .spans(entry.far)
+                        .map(|span| network(span.first, span.prefix()))
+                        .collect(),
+                    protocols: numbers_of(&policy, entry.ports)?,
+                    rule: entry.rule,
+                })
+            },
+        )
+    }
+}
+
 /// A policy's entries for protocols, arranged for questions.
 pub struct ProtocolAnalysis<'p> {
     pub(super) policy: &'p Compiled,
     pub(super) entries: BTreeMap<ScId, Vec<OutsideEntry>>,
+    lists: Vec<ProtocolList>,
     /// The zones that a grant of `sctp` names, each with such a rule.
     pub(super) with_sctp: BTreeMap<ScId, u32>,
 }
@@ -100,6 +137,7 @@ impl<'p> ProtocolAnalysis<'p> {
         Self {
             policy,
             entries,
+            lists: ProtocolList::all(policy.policy()).collect(),
             with_sctp: marks
                 .map(|it| (it.subject, it.rule & !CONDITIONAL))
                 .collect(),
@@ -193,16 +231,16 @@ impl<'p> ProtocolAnalysis<'p> {
         let class = self.policy.policy().class_of(zone);
         let entries = self.entries.get(&class).into_iter().flatten();
         let entries = entries.filter(move |it| (it.first..=it.last).contains(&protocol.into()));
-        entries.map(|it| {
+        let entries = entries.map(|entry| (network(entry.address, entry.prefix), entry.rule));
+        let lists = self.lists.iter().filter(move |list| {
+            list.zones.contains(class.0.into()) && list.protocols.contains(protocol.into())
+        });
+        let lists = lists.map(|list| (list.addresses.clone(), list.rule));
+        entries.chain(lists).map(|(addresses, rule)| {
             let policy = self.policy.policy();
             let mut ends = [NodeLimit::SOURCE, NodeLimit::TARGET].into_iter();
-            let nodes = ends.find_map(|end| limit(&policy, it.rule, end));
-            let condition = policy.condition(it.rule);
-            (
-                network(it.address, it.prefix),
-                condition.unwrap_or_default(),
-                nodes,
-            )
+            let nodes = ends.find_map(|end| limit(&policy, rule, end));
+            (addresses, policy.condition(rule).unwrap_or_default(), nodes)
         })
     }
 

@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A comparison looks at no more than this many entries and regions, which takes about a second.
 const STEPS: usize = 500_000;
+/// So many networks of a list take about as long as one entry.
+const RANGES_PER_STEP: usize = 64;
 
 /// The far end of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -98,7 +100,10 @@ fn changes(
         whole.0[ADDRESS] = Set::range(0, u128::MAX);
     }
     let limits = Vec::from_iter(sides.iter().flat_map(|side| side.limits(zone, protocol)));
-    *steps += limits.len();
+    *steps += limits
+        .iter()
+        .map(|(addresses, ..)| addresses.ranges().len().div_ceil(RANGES_PER_STEP))
+        .sum::<usize>();
     let mut parts = Parts::new(|all: &mut [BTreeSet<u32>; 2], [old, new]| {
         all[0].extend(old);
         all[1].extend(new);

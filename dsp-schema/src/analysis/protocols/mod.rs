@@ -4,6 +4,7 @@
 mod answer;
 mod difference;
 
+pub(super) use answer::ProtocolList;
 pub use answer::{ProtocolAnalysis, ProtocolQuestion};
 pub(crate) use difference::compare;
 pub use difference::{ProtocolChange, ProtocolPeer};

@@ -134,12 +134,14 @@ fn expectations(
     policy: &Compiled,
 ) -> Result<Vec<ExpectedAnswer>, Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
-        let fault = Problem::too_large(bytes.len()).at(0..0);
+        let fault = Problem::too_large().at(0..0);
         return Err(Diagnostics::new(Source::new(name, ""), vec![fault]));
     }
     let text = encoding::decode(name, bytes)?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-    let source = Source::new(name, text);
+    // As in a policy, CR alone ends a line too.
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let source = Source::new(name, &text);
     let mut reader = Reader::with_names_of(&source, &policy.model);
     let mut found = Vec::new();
     let mut offset = 0;

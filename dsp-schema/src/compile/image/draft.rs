@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The input of the image writer: settings and the entries of each table.
 
-use crate::policy::ContainerSelector;
+use crate::policy::{ContainerSelector, Ends, Network, Permissions};
 use dsi_engine::ScId;
 use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
@@ -86,6 +86,25 @@ pub struct Draft<'p> {
     pub accounts: Vec<AccountRange>,
     /// The ports that they may not bind, in the image's order.
     pub reserved_ports: Vec<ReservedPorts>,
+    /// The permissions of broad rules. They need the safe defaults.
+    pub broad: Vec<Broad<'p>>,
+}
+
+/// A permission for each combination of some zones, nodes, networks and ports, which the image stores as sets.
+#[derive(Clone, Debug)]
+pub struct Broad<'p> {
+    /// Whether these are process permissions; otherwise they are network permissions.
+    pub is_of_processes: bool,
+    /// The zones and their nodes.
+    pub ends: Ends,
+    /// The networks of an end that is outside; empty for any address.
+    pub networks: &'p [Network],
+    /// The target's ports, as ascending ranges; empty for any.
+    pub ports: Vec<(u32, u32)>,
+    /// The granted and denied permissions.
+    pub permissions: Permissions,
+    /// The number of the rule that the entry comes from.
+    pub rule: u32,
 }
 
 /// A transition with a condition.

@@ -9,9 +9,9 @@ use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    AccessEntry, AccountRange, ContainerEntry, Entry, HostGrant, HostingEntry, NetworkEntry,
-    NodeLimit, ProgramEntry, ReservedPorts, Resolver, SocketLabelEntry, SystemEntry,
-    TransitionEntry,
+    AccessEntry, AccountRange, Anchor, BroadEntry, ContainerEntry, Entry, HostGrant, HostingEntry,
+    NetworkEntry, NodeLimit, ProgramEntry, ReservedPorts, Resolver, SocketLabelEntry, Span,
+    SystemEntry, TransitionEntry,
 };
 use dsi_engine::outside::Address;
 
@@ -264,6 +264,41 @@ pub(super) fn resolver(resolver: &Resolver) -> [u8; Resolver::LEN] {
     out.put(u32::from(bits).to_le_bytes());
     out.put(address.0.to_be_bytes());
     out.put(address.1.to_be_bytes());
+    bytes
+}
+
+/// The bytes of a record in the section of broad entries.
+pub(super) fn broad_entry(entry: &BroadEntry) -> [u8; BroadEntry::LEN] {
+    let mut bytes = [0; BroadEntry::LEN];
+    let mut out = Place(&mut bytes);
+    out.put(entry.lane.0.to_le_bytes());
+    out.put(entry.allow.to_le_bytes());
+    out.put(entry.deny.to_le_bytes());
+    for set in [
+        entry.far,
+        entry.ports,
+        entry.source_nodes,
+        entry.target_nodes,
+    ] {
+        out.put(set.0.to_le_bytes());
+    }
+    out.put(entry.rule.to_le_bytes());
+    bytes
+}
+
+/// The bytes of a record in the section of anchors.
+pub(super) fn anchor(anchor: &Anchor) -> impl Iterator<Item = u8> + use<> {
+    let fields = [anchor.lane.0, anchor.first.0, anchor.last.0, anchor.entry];
+    fields.into_iter().flat_map(u32::to_le_bytes)
+}
+
+/// The bytes of a record in the section of sets.
+pub(super) fn span(span: &Span) -> [u8; Span::LEN] {
+    let mut bytes = [0; Span::LEN];
+    let mut out = Place(&mut bytes);
+    for word in [span.first.0, span.first.1, span.last.0, span.last.1] {
+        out.put(word.to_le_bytes());
+    }
     bytes
 }
 

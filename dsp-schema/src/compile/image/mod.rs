@@ -2,9 +2,10 @@
 //! Writes policy images. The engine defines the format (`dsi_engine::image`, `docs/internals/policy-image.md`). Every image that
 //! this module writes is valid.
 
+mod broad;
 mod draft;
 mod encode;
 mod write;
 
-pub use draft::{ContainerRule, Draft, Named, UnixRule, Workload};
+pub use draft::{Broad, ContainerRule, Draft, Named, UnixRule, Workload};
 pub use write::WriteError;

@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Lays out an image: chooses the format version and the hash seed, then writes the sections and the header.
 
+use super::broad;
 use super::draft::{Draft, Named};
 use super::encode::{
     Place, Write, account_range, host_grant, node_limit, reserved_ports, resolver,
 };
+use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    ACCOUNTS, ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, HEADER_LEN, HOST_GRANTS, HostGrant,
-    Kind, MAGIC, MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES, MAGIC_INSTANCES, MAGIC_NETWORK,
-    MAGIC_PROGRAMS, MAGIC_SAFE_DEFAULTS, MAGIC_STRICT, MAGIC_WORKLOADS, MAX_BUCKET_BITS,
-    MAX_BUCKET_LEN, MAX_LEN, NAMES, NODE_LIMITS, RESERVED_PORTS, RESOLVERS, SECTIONS, TEXTS, Text,
-    body, flags, header,
+    ACCOUNTS, ADDRESS_FILTER, BROAD_ENTRIES, ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, FORMAT,
+    HEADER_LEN, HOST_GRANTS, HostGrant, Kind, MAGIC, MAGIC_CONDITIONS, MAGIC_CONTAINERS,
+    MAGIC_FILES, MAGIC_INSTANCES, MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_SAFE_DEFAULTS, MAGIC_STRICT,
+    MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, NODE_LIMITS, RESERVED_PORTS,
+    RESOLVERS, SECTIONS, TEXTS, Text, body, flags, header,
 };
 use dsi_engine::permission::{ASSOCIATE, CHROOT, ENCRYPT, PERMISSIVE, REQUEST};
 use dsi_engine::protocols;
@@ -102,22 +104,27 @@ impl Texts {
 /// Why a policy's table entries do not fit in an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// The image would be larger than the kernel accepts.
+    /// The image would be larger than servers and nodes accept.
     #[error(
-        "the image would have {len} bytes, and the kernel accepts at most {MAX_LEN}; merge rules or split the cluster"
+        "the compiled policy would have {len} bytes, and the limit is {MAX_LEN}; this rule takes the most room, so name fewer \
+         zones, networks or ports in it, or remove other rules"
     )]
     TooLarge {
         /// The size of the image in bytes.
         len: usize,
     },
-    /// A hash bucket of the image has more entries than a lookup in the kernel may visit.
+    /// A lookup in the kernel would visit more entries than it may.
     #[error(
-        "a lookup would visit {len} entries, and the limit is {MAX_BUCKET_LEN}; merge rules that have the same source \
-         and target"
+        "with this rule, a lookup would visit {len} entries, and the limit is {limit}; merge it with the other rules about \
+         its zones, or name fewer zones or ports in it"
     )]
     Crowded {
-        /// The number of entries in the fullest hash bucket, under the best seed.
+        /// The number of entries in the fullest hash bucket under the best seed, or the number of a zone's anchors.
         len: u32,
+        /// The most that a lookup may visit.
+        limit: u32,
+        /// The last rule among those entries.
+        rule: u32,
     },
 }
 
@@ -127,14 +134,36 @@ fn bucket_bits(entries: usize) -> u32 {
     entries.checked_ilog2().unwrap_or(0).min(MAX_BUCKET_BITS)
 }
 
-/// The number of entries in the fullest hash bucket under `seed`.
-fn fullest<E: Entry>(entries: &[E], seed: u32) -> u32 {
-    let bits = bucket_bits(entries.len());
-    let mut lens = vec![0_u32; 1 << bits];
-    for entry in entries {
-        lens[bucket_of(entry, seed, bits) as usize] += 1;
+/// The fullest hash bucket of a table.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Fullest {
+    /// Its length, scaled to a limit of [`MAX_BUCKET_LEN`].
+    load: u32,
+    len: u32,
+    limit: u32,
+    /// The last rule in it, if it is too full.
+    rule: Option<u32>,
+}
+
+impl Fullest {
+    fn of<E: Entry>(entries: &[E], seed: u32, format: u32) -> Self {
+        let bits = bucket_bits(entries.len());
+        let bucket = |entry: &E| bucket_of(entry, seed, bits) as usize;
+        let mut lens = vec![0_u32; 1 << bits];
+        for entry in entries {
+            lens[bucket(entry)] += 1;
+        }
+        let len = lens.iter().copied().max().unwrap_or(0);
+        let limit = E::KIND.max_bucket_len(format);
+        let excess = entries.iter().take_while(|_| len > limit);
+        let excess = excess.filter(|entry| lens[bucket(entry)] == len);
+        Self {
+            load: len.div_ceil(limit / MAX_BUCKET_LEN),
+            len,
+            limit,
+            rule: excess.map(|entry| entry.rule() & !CONDITIONAL).max(),
+        }
     }
-    lens.into_iter().max().unwrap_or(0)
 }
 
 impl Draft<'_> {
@@ -175,6 +204,7 @@ impl Draft<'_> {
             MAGIC_FILES
         };
         let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if !self.broad.is_empty() => (newest, ADDRESS_FILTER as usize),
             _ if !self.accounts.is_empty() => (newest, RESERVED_PORTS as usize),
             _ if has_hosts => (newest, RESOLVERS as usize),
             _ if !limits.is_empty() => (newest, NODE_LIMITS as usize),
@@ -237,10 +267,15 @@ impl Draft<'_> {
                 self.resolvers.iter().flat_map(resolver).collect(),
             );
         }
-        if sections == RESERVED_PORTS as usize {
+        if sections >= RESERVED_PORTS as usize {
             let (accounts, ports) = (self.accounts.iter(), self.reserved_ports.iter());
             out.add_plain(ACCOUNTS, accounts.flat_map(account_range).collect());
             out.add_plain(RESERVED_PORTS, ports.flat_map(reserved_ports).collect());
+        }
+        if sections == ADDRESS_FILTER as usize {
+            for (kind, bytes) in (BROAD_ENTRIES..).zip(broad::sections(&self.broad)?) {
+                out.add_plain(kind, bytes);
+            }
         }
 
         let len = out.image.len();
@@ -324,33 +359,44 @@ impl Draft<'_> {
     /// The first hash seed that gives short buckets, or else the seed whose longest bucket is shortest.
     fn seed(&self, instances: &[(InstanceEntry, &str)], texts: &Texts) -> Result<u32, WriteError> {
         let instances: Vec<InstanceEntry> = instances.iter().map(|(entry, _)| *entry).collect();
-        let mut best = (u32::MAX, 0);
-        for seed in 0..SEEDS {
-            let len = fullest(&self.labels, seed)
-                .max(fullest(&self.sockets, seed))
-                .max(fullest(&self.networks, seed))
-                .max(fullest(&self.transitions, seed))
-                .max(fullest(&self.hostings, seed))
-                .max(fullest(&self.processes, seed))
-                .max(fullest(&self.systems, seed))
-                .max(fullest(&self.outsides, seed))
-                .max(fullest(&self.conditions, seed))
-                .max(fullest(&instances, seed))
-                .max(fullest(&self.ports, seed))
-                .max(fullest(&self.programs, seed))
-                .max(fullest(&texts.workloads, seed))
-                .max(fullest(&texts.containers, seed))
-                .max(fullest(&texts.unix, seed));
-            best = best.min((len, seed));
-            if len <= GOOD_BUCKET_LEN {
+        // The versions up to 11 have the same limits.
+        let format = if self.safe_defaults { FORMAT } else { 11 };
+        let fullest = |seed| {
+            Fullest::of(&self.labels, seed, format)
+                .max(Fullest::of(&self.sockets, seed, format))
+                .max(Fullest::of(&self.networks, seed, format))
+                .max(Fullest::of(&self.transitions, seed, format))
+                .max(Fullest::of(&self.hostings, seed, format))
+                .max(Fullest::of(&self.processes, seed, format))
+                .max(Fullest::of(&self.systems, seed, format))
+                .max(Fullest::of(&self.outsides, seed, format))
+                .max(Fullest::of(&self.conditions, seed, format))
+                .max(Fullest::of(&instances, seed, format))
+                .max(Fullest::of(&self.ports, seed, format))
+                .max(Fullest::of(&self.programs, seed, format))
+                .max(Fullest::of(&texts.workloads, seed, format))
+                .max(Fullest::of(&texts.containers, seed, format))
+                .max(Fullest::of(&texts.unix, seed, format))
+        };
+        let mut best = (fullest(0), 0);
+        for seed in 1..SEEDS {
+            if best.0.load <= GOOD_BUCKET_LEN {
                 break;
             }
+            let next = fullest(seed);
+            if next.load < best.0.load {
+                best = (next, seed);
+            }
         }
-        let (len, seed) = best;
-        if len <= MAX_BUCKET_LEN {
-            Ok(seed)
-        } else {
-            Err(WriteError::Crowded { len })
+        let (
+            Fullest {
+                len, limit, rule, ..
+            },
+            seed,
+        ) = best;
+        match rule {
+            Some(rule) => Err(WriteError::Crowded { len, limit, rule }),
+            None => Ok(seed),
         }
     }
 }

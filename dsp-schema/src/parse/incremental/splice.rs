@@ -214,16 +214,14 @@ pub(super) fn splice(rules: &mut Vec<Rule>, placed: Placed, size: &mut Size) -> 
     let kept = moves.iter().map(|(places, _)| places.clone());
     for places in kept.chain(std::iter::once(rules.len()..rules.len())) {
         for gone in &rules[next..places.start] {
-            size.remove(&gone.body.extent());
+            size.remove(&gone.extent());
             topics(&gone.body, |topic| changed.push(topic));
         }
         next = places.end;
     }
     let mut suspects = Vec::new();
     for rule in &read {
-        size.add(rule, &rule.body.extent())
-            .is_none()
-            .then_some(())?;
+        size.add(rule, &rule.extent()).is_none().then_some(())?;
         topics(&rule.body, |topic| changed.push(topic));
         suspects.push(Spot::of(rule).index);
     }

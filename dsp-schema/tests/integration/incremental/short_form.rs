@@ -140,8 +140,8 @@ fn a_new_rule_is_checked_against_unchanged_rules() {
     for [stays, comes] in [
         ["allow", "deny"].map(|it| format!("<{it} from='all' to='offices' protocols='gre'/>")),
         [
-            format!("<allow from='all' to='db' tcp='{}'/>", ports(64)),
-            "<allow from='jobs' to='all' tcp='999'/>".to_owned(),
+            format!("<allow from='all' to='db' tcp='{}'/>", ports(1024)),
+            "<allow from='jobs' to='all' tcp='9999'/>".to_owned(),
         ],
         ["a", "b"].map(|it| format!("<allow from='web' to='outside' names='{}'/>", names(it))),
         [
@@ -161,7 +161,7 @@ fn a_new_rule_is_checked_against_unchanged_rules() {
 
 #[test]
 fn rules_that_a_removed_rule_made_redundant_count_again() {
-    let ports = String::from_iter((1..=40).map(|n| format!("{} ", 2 * n)));
+    let ports = String::from_iter((1..=600).map(|n| format!("{} ", 2 * n)));
     let both = format!("<allow from='web' to='db' tcp='{ports}' udp='{ports}'/>");
     let each = ["tcp", "udp"].map(|it| format!("<allow from='web' to='db' {it}='{ports}'/>"));
     let without = around(&each.concat(), "");

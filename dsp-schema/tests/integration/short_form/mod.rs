@@ -497,14 +497,14 @@ fn scattered(count: usize) -> String {
 }
 
 #[test]
-fn a_pair_has_at_most_64_ranges_of_ports() {
+fn a_pair_has_at_most_1024_ranges_of_ports() {
     let adjacent: String = (1..=1000).map(|port| format!("{port} ")).collect();
     for to in ["db", "192.0.2.53"] {
         let rule =
             |ports: &str| format!("<allow from='web' to='{to}' tcp='{ports}' udp='{ports}'/>\n");
         Compiled::of(document(&rule(&adjacent)));
-        Compiled::of(document(&rule(&scattered(64))));
-        let faults = faults(document(&(rule(&scattered(64)) + &rule("999"))));
+        Compiled::of(document(&rule(&scattered(1024))));
+        let faults = faults(document(&(rule(&scattered(1024)) + &rule("9999"))));
         assert_eq!(codes(&faults), ["too-many-ports"]);
         assert!(
             faults
@@ -518,14 +518,14 @@ fn a_pair_has_at_most_64_ranges_of_ports() {
 #[test]
 fn products_are_refused_before_they_are_expanded() {
     let many = "<contexts><context ScID='100-4000000000' name='many'/></contexts>";
-    let addresses: String = (0..5000).map(|n| format!("2001:db8::{n:x} ")).collect();
+    let addresses: String = (0..250).map(|n| format!("2001:db8::{n:x} ")).collect();
     let paths: String = (0..5000).map(|n| format!("/run/{n} ")).collect();
     for rule in [
         "<allow from='many' to='many'/>".to_owned(),
         "<deny from='outside' to='many' icmp='echo'/>".to_owned(),
         format!(
             "<allow from='web' to='{addresses}' tcp='{}'/>",
-            scattered(5000)
+            scattered(20_000)
         ),
         format!("<allow from='100-199' to='100-199' unix='{paths}'/>"),
     ] {

@@ -5,6 +5,8 @@
 //!
 //! munster is the cluster. colby is the outside machine and has no module. No servers run.
 
+mod broad;
+
 use crate::support::enrol::{enrol, label_copies, load, tell};
 use crate::support::policies::{self, Counters, Denial, Regime, document, until};
 use crate::support::traffic::{serve_all, unanswered, words};
@@ -51,6 +53,9 @@ const TESTS: &[Test] = tests! {
     "zone-that-may-be-asked-asks-outside-denied" => |c| direction(c, false, true),
     "port-that-a-rule-denies-in-a-granted-network-denied" => |c| exception(c, PORT, false),
     "other-port-of-that-network-ok" => |c| exception(c, PORT + 1, true),
+    "address-in-a-long-block-list-denied-another-ok" => broad::block_list,
+    "address-in-a-long-allow-list-ok-another-denied" => broad::allow_list,
+    "large-group-reaches-itself-on-its-port-ok-on-another-denied" => broad::group,
     "ipv4-by-an-ipv6-socket-to-an-address-of-the-rule-ok" => |c| mapped(c, NEAR, true),
     "ipv4-by-an-ipv6-socket-beside-the-rule-denied" => |c| mapped(c, FAR, false),
     "ping-to-an-address-of-the-rule-ok" => |c| ping(c, &NEAR_ONLY, NEAR, true),

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
-use dsi_engine::image::{NetworkEntry, OutsideEntry};
-use dsi_engine::outside::IPV4_PREFIX;
+use dsi_engine::broad;
+use dsi_engine::image::{NetworkEntry, OutsideEntry, SetId};
+use dsi_engine::outside::{Address, IPV4_PREFIX};
 use dsi_engine::permission::{ASSOCIATE, REQUEST};
 use dsi_engine::protocols::WITH_OUTSIDE;
 use dsi_engine::{Image, Moment, NetworkPermission, ScId, SnId};
@@ -87,6 +88,7 @@ fn collect(
             deny,
         })
     };
+    let all = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())];
     let mut openings = Openings::new();
     for e in image.entries::<NetworkEntry>() {
         let on = match (e.source, e.target) {
@@ -97,14 +99,59 @@ fn collect(
         };
         let bits = permissions(on, e.rule, [e.source, e.target], [e.allow, e.deny]);
         for traffic in admitted(e.source, bits, ANY_PORT) {
-            let all = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())];
             openings.entry(traffic).or_default().extend(all);
         }
     }
     for e in image.entries::<OutsideEntry>() {
         let bits = permissions(e.node, e.rule, [e.source, e.target], [e.allow, e.deny]);
         for traffic in admitted(e.source, bits, (e.first, e.last)) {
-            openings.entry(traffic).or_default().extend(network(&e));
+            openings
+                .entry(traffic)
+                .or_default()
+                .extend(network(e.address, e.prefix));
+        }
+    }
+    for permission in
+        broad::permissions(policy).filter(|permission| permission.entry.lane.has_outside())
+    {
+        let entry = permission.entry;
+        let numbers = |set| policy.spans(set).map(|span| span.numbers());
+        let has_node = |set| {
+            set == SetId::ANY
+                || numbers(set).any(|(first, last)| (first..=last).contains(&node.get()))
+        };
+        if !has_node(entry.source_nodes) || !has_node(entry.target_nodes) {
+            continue;
+        }
+        // Among the zones, only `default` makes a difference.
+        let zone = if permission.names(ScId::DEFAULT) {
+            ScId::DEFAULT
+        } else {
+            ScId::KERNEL
+        };
+        let source = if entry.lane.is_of_source() {
+            zone
+        } else {
+            ScId::OUTSIDE
+        };
+        let bits = permissions(
+            SnId::NONE,
+            entry.rule,
+            [source, zone],
+            [entry.allow, entry.deny],
+        );
+        let ports = numbers(entry.ports).map(|(first, last)| (first as u16, last as u16));
+        let ports = ports.chain((entry.ports == SetId::ANY).then_some(ANY_PORT));
+        for traffic in ports.flat_map(|ports| admitted(source, bits, ports)) {
+            let networks = openings.entry(traffic).or_default();
+            match entry.far {
+                SetId::ANY => networks.extend(all),
+                set => networks.extend(
+                    policy
+                        .spans(set)
+                        .filter_map(|span| network(span.first, span.prefix())),
+                ),
+            }
         }
     }
     openings
@@ -138,11 +185,11 @@ fn admitted(source: ScId, grant: u16, ports: Ports) -> impl Iterator<Item = Traf
 }
 
 /// Validation has checked the prefix length.
-fn network(entry: &OutsideEntry) -> Option<IpNet> {
-    let bits = u128::from(entry.address.0) << 64 | u128::from(entry.address.1);
+fn network(Address(high, low): Address, prefix: u8) -> Option<IpNet> {
+    let bits = u128::from(high) << 64 | u128::from(low);
     match Ipv6Addr::from_bits(bits).to_canonical() {
-        address @ IpAddr::V4(_) => IpNet::new(address, entry.prefix.checked_sub(IPV4_PREFIX)?).ok(),
-        address => IpNet::new(address, entry.prefix).ok(),
+        address @ IpAddr::V4(_) => IpNet::new(address, prefix.checked_sub(IPV4_PREFIX)?).ok(),
+        address => IpNet::new(address, prefix).ok(),
     }
 }
 
@@ -166,5 +213,39 @@ mod tests {
             openings.contains_key(&Traffic::Tcp((443, 443)))
         };
         assert_eq!([5, 4].map(is_open), [true, false]);
+    }
+
+    #[test]
+    fn a_broad_rule_opens_and_closes_what_its_expansion_does() {
+        let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+            <contexts><context ScID="100-399" name="many"/></contexts>
+            <allow from="192.0.2.0/24 192.0.2.7 2001:db8::/32" to="many default" tcp="80 443" udp="53" to_nodes="5"/>
+            <allow from="outside" to="many" tcp="22"/>
+            <allow from="many" to="198.51.100.0/24" sctp="3868" protocols="gre"/>
+            <deny from="203.0.113.0/24" to="many default"/></DSP>"#;
+        let broad = dsp_schema::Policy::parse("policy", source.as_bytes()).unwrap();
+        let mut expanded = broad.clone();
+        for rule in &mut expanded.rules {
+            let dsp_schema::policy::Body::Access(access) = &mut rule.body else {
+                panic!("{rule:?}");
+            };
+            assert!(std::mem::take(&mut access.is_broad));
+        }
+        let openings = |document: &dsp_schema::Policy, node| {
+            let image = document.compile_for_boot([7; 16]).unwrap();
+            let image = Image::validate_for_boot(&image).unwrap();
+            let node = SnId::from_u16(node);
+            let [granted, denied] = of_default(&image, node, Moment::FIRST);
+            let mut all = [of(&image, node, Moment::FIRST), granted, denied];
+            for networks in all.iter_mut().flat_map(Openings::values_mut) {
+                networks.sort_unstable();
+                networks.dedup();
+            }
+            all
+        };
+        for node in [4, 5] {
+            assert_eq!(openings(&broad, node), openings(&expanded, node));
+        }
+        assert_ne!(openings(&broad, 4), openings(&broad, 5));
     }
 }

@@ -9,7 +9,7 @@ use dsi_engine::image::{
     ContainerEntry, HostingEntry, InstanceEntry, NetworkEntry, OutsideEntry, PortEntry,
     ProcessEntry, SocketEntry, SystemEntry, TransitionEntry, UnixEntry, WorkloadEntry,
 };
-use dsi_engine::{Image, ScId};
+use dsi_engine::{Image, ScId, broad};
 use dsi_node::containers::Membership;
 use dsi_node::processes::unit_of;
 
@@ -72,6 +72,11 @@ pub(super) fn unnamed(image: &Image<'_>, mut zones: BTreeSet<ScId>) -> BTreeSet<
         && let Some(zone) = named.next()
     {
         zones.remove(&zone);
+    }
+    if !zones.is_empty() {
+        for permission in broad::permissions(image.policy()) {
+            zones.retain(|zone| !permission.names(*zone));
+        }
     }
     zones
 }

@@ -46,18 +46,28 @@ pub const RESOLVERS: u32 = 21;
 pub const ACCOUNTS: u32 = 22;
 /// Kind of the second, which is a sorted list of [`ReservedPorts`](super::ReservedPorts).
 pub const RESERVED_PORTS: u32 = 23;
+/// Kind of the first of four sections that may follow those in version 12, which is a list of [`BroadEntry`](super::BroadEntry).
+pub const BROAD_ENTRIES: u32 = 24;
+/// Kind of the second, which is a sorted list of [`Anchor`](super::Anchor).
+pub const ANCHORS: u32 = 25;
+/// Kind of the third, which is a list of sets, each made of [`Span`](super::Span)s.
+pub const SETS: u32 = 26;
+/// Kind of the fourth, which has the [bit](super::filter_bit) of each address in the entries' networks.
+pub const ADDRESS_FILTER: u32 = 27;
 
 /// Where the first of so many sections starts.
 pub const fn body(sections: usize) -> usize {
     HEADER_LEN + sections * DESCRIPTOR_LEN
 }
 
-/// Bytes of the largest image that is accepted.
-pub const MAX_LEN: usize = 64 << 20;
+/// Bytes of the largest image that the compiler writes, and that servers, managers and the module accept.
+pub const MAX_LEN: usize = 32 << 20;
 /// Largest logarithm of a section's number of buckets.
 pub const MAX_BUCKET_BITS: u32 = 22;
-/// Most entries that one bucket may hold: the bound of every look-up.
+/// Most entries that one bucket may hold: the bound of a look-up.
 pub const MAX_BUCKET_LEN: u32 = 64;
+/// The same in version 12 for the tables with an entry for each range of ports, where several long lists may share a bucket.
+pub const MAX_PORT_BUCKET_LEN: u32 = 4096;
 
 /// Kinds of section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,6 +119,15 @@ impl Kind {
         Self::Condition,
         Self::Instance,
     ];
+
+    /// The most entries in one bucket, in an image of this version.
+    #[inline(always)]
+    pub const fn max_bucket_len(self, format: u32) -> u32 {
+        match self {
+            Self::OutsidePermission | Self::PortPermission if format >= 12 => MAX_PORT_BUCKET_LEN,
+            _ => MAX_BUCKET_LEN,
+        }
+    }
 
     /// Whether rules of its entries may have conditions.
     pub(crate) const fn takes_conditions(self) -> bool {

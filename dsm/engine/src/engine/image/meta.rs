@@ -49,15 +49,20 @@ pub struct PolicyMeta {
     pub(in super::super) accounts: Accounts,
     /// Where the ports that accounts may not bind are in the image.
     pub(in super::super) reserved_ports: Text,
+    pub(in super::super) broad: Broad,
     /// The interfaces that some rule names: sixteen bits for each page, in their order.
     pub(in super::super) interfaces: u64,
-    /// Whether a permission between two zones has node limits.
+    /// Whether a permission between two zones has node limits, or a broad one has nodes.
     pub(in super::super) limited_networks: bool,
     pub(in super::super) format: u8,
     /// Whether some entry has the bit [`REQUEST`](super::super::permission::REQUEST).
     pub(in super::super) requests: bool,
     /// Whether an entry for ports between zones has a permission of the long form for datagrams.
     pub(in super::super) client_ports: bool,
+    /// Whether a permission between two zones depends on ports.
+    pub(in super::super) port_rules: bool,
+    /// Whether a rule denies the network permission `receive`.
+    pub(in super::super) receive_denies: bool,
     /// Whether a rule denies traffic between two zones.
     pub(in super::super) zone_denies: bool,
     /// Whether some entry is about a protocol.
@@ -72,6 +77,20 @@ pub struct PolicyMeta {
     pub(in super::super) version: u64,
     pub(in super::super) cluster: [u8; 16],
     pub(in super::super) source: [u8; 32],
+}
+
+/// Where the sections of broad rules are in the image, and which permission bits their entries have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in super::super) struct Broad {
+    pub(in super::super) entries: Text,
+    pub(in super::super) anchors: Text,
+    pub(in super::super) sets: Text,
+    pub(in super::super) filter: Text,
+    pub(in super::super) between_zones: u16,
+    pub(in super::super) between_processes: u16,
+    pub(in super::super) with_outside: u16,
+    /// Those of [`Self::with_outside`] that an entry without networks has.
+    pub(in super::super) with_any_address: u16,
 }
 
 /// What stands in for a policy whose bytes are not those that were validated: nothing is named, nothing is allowed.
@@ -106,11 +125,23 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     resolvers: Text { offset: 0, len: 0 },
     accounts: Accounts::NONE,
     reserved_ports: Text { offset: 0, len: 0 },
+    broad: Broad {
+        entries: Text { offset: 0, len: 0 },
+        anchors: Text { offset: 0, len: 0 },
+        sets: Text { offset: 0, len: 0 },
+        filter: Text { offset: 0, len: 0 },
+        between_zones: 0,
+        between_processes: 0,
+        with_outside: 0,
+        with_any_address: 0,
+    },
     interfaces: 0,
     limited_networks: false,
     format: 3,
     requests: false,
     client_ports: false,
+    port_rules: false,
+    receive_denies: false,
     zone_denies: false,
     protocols: false,
     sctp: false,
@@ -242,7 +273,7 @@ impl PolicyMeta {
     /// Whether some permission between two zones depends on ports.
     #[inline(always)]
     pub const fn has_port_rules(&self) -> bool {
-        self.ports.count != 0
+        self.port_rules
     }
 
     /// Whether it matters that a datagram is a reply.

@@ -14,7 +14,7 @@
 //! | 9 | 17 | container selectors |
 //! | 10 | 18, 19 or 21 | file rules, protocols, permissive zones, node limits, host names |
 //! | 11 | the same | strict zones, SCTP |
-//! | 12 | the same, or 23 | the safe defaults, accounts, kernel interfaces |
+//! | 12 | the same, 23 or 27 | the safe defaults, accounts, kernel interfaces, broad rules |
 //!
 //! Validation accepts only the canonical encoding of a policy: padding is zero, sections are contiguous, entries are
 //! sorted, and the flags match the rules. Look-ups therefore need no further checks. They cannot read beyond the end,

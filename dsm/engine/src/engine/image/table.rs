@@ -3,7 +3,7 @@
 
 use super::super::bytes::{array_at, u32_at};
 use super::entries::Entry;
-use super::layout::MAX_BUCKET_LEN;
+use super::layout::FORMAT;
 
 /// The hash of a key, given as two words; few instructions, and the compiler checks the length of each bucket.
 #[inline(always)]
@@ -32,13 +32,14 @@ impl Table {
 
     /// Offset of the first entry and number of entries of the bucket that a key belongs to.
     #[inline(always)]
-    pub(crate) fn bucket(&self, bytes: &[u8], bucket: u32, entry_len: usize) -> (usize, u32) {
+    fn bucket<E: Entry>(&self, bytes: &[u8], bucket: u32) -> (usize, u32) {
         let at = (self.index as usize).wrapping_add((bucket as usize).wrapping_mul(4));
         let bounds: [u8; 8] = array_at(bytes, at);
         let (start, end) = (u32_at(&bounds, 0), u32_at(&bounds, 4));
-        let first = (self.entries as usize).wrapping_add((start as usize).wrapping_mul(entry_len));
+        let first = entry_at::<E>(self, start);
+        let longest = const { E::KIND.max_bucket_len(FORMAT) };
         // Validation has seen to the bound; kept here so that no look-up is ever longer, whatever the bytes.
-        (first, end.wrapping_sub(start).min(MAX_BUCKET_LEN))
+        (first, end.wrapping_sub(start).min(longest))
     }
 
     /// The bucket of a key.
@@ -59,7 +60,7 @@ impl Table {
         if self.count == 0 {
             return;
         }
-        let (mut at, count) = self.bucket(bytes, self.bucket_of(seed, words), E::LEN);
+        let (mut at, count) = self.bucket::<E>(bytes, self.bucket_of(seed, words));
         for _ in 0..count {
             if f(&E::read(bytes, at)) {
                 return;
@@ -70,6 +71,7 @@ impl Table {
 }
 
 /// Where the `n`th entry of a table starts.
+#[inline(always)]
 pub(crate) fn entry_at<E: Entry>(table: &Table, n: u32) -> usize {
     (table.entries as usize).wrapping_add((n as usize).wrapping_mul(E::LEN))
 }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Look-ups in a validated image, each in one bucket. They report which rules match; `decide` turns that into a
+//! Look-ups in a validated image, each of bounded length. They report which rules match; `decide` turns that into a
 //! decision.
 
+mod broad;
 mod container;
 mod hosts;
 mod interface;
@@ -22,7 +23,7 @@ use super::image::{
     SystemEntry, Table, Text, TransitionEntry, REFUSE_ALL,
 };
 use super::instance::{Instance, Name, ANY_USER};
-use super::outside::{Remote, IPV4_PREFIX, MAX_PREFIX};
+use super::outside::Remote;
 use super::permission::{SocketPermission, Tuple};
 use super::quarantine::Quarantine;
 
@@ -301,6 +302,7 @@ impl<'a> Policy<'a> {
         if !node.is_none() {
             policy.probe_access::<true>(table, subject, node, target, bits, &mut finding);
         }
+        policy.find_broad_process([subject, target], node, bits, &mut finding);
         finding
     }
 
@@ -358,7 +360,7 @@ impl<'a> Policy<'a> {
                 false
             },
         );
-        if self.meta.has_port_rules() {
+        if self.meta.ports.count != 0 {
             self.probe_ports(tuple, port, bit, finding);
         }
     }
@@ -412,6 +414,7 @@ impl<'a> Policy<'a> {
         if by_source && by_target {
             self.probe_network(tuple, port, bit, &mut finding);
         }
+        self.find_broad(tuple, port, bit, &mut finding);
         finding
     }
 
@@ -424,15 +427,7 @@ impl<'a> Policy<'a> {
         bit: u16,
         finding: &mut Finding,
     ) {
-        if self.meta.outsides.count == 0 {
-            return;
-        }
-        let shortest = if remote.address.is_ipv4() {
-            IPV4_PREFIX
-        } else {
-            0
-        };
-        self.find_outside_from(shortest, tuple, remote, bit, finding);
+        self.find_outside_from(remote.address.family_prefix(), tuple, remote, bit, finding);
     }
 
     /// The same, of the rules whose prefixes have at least this length.
@@ -450,10 +445,10 @@ impl<'a> Policy<'a> {
         } else {
             (tuple.source_node, remote.port)
         };
-        for prefix in shortest..=MAX_PREFIX {
-            if !self.meta.outside_prefixes.has(prefix) {
-                continue;
-            }
+        let mut next = shortest;
+        while let Some(prefix) = self.meta.outside_prefixes.shortest_from(next) {
+            // No prefix is longer than 128 bits.
+            next = prefix.wrapping_add(1);
             let network = remote.address.first(prefix);
             let mut probe = |node: SnId| {
                 self.scan(
@@ -472,12 +467,9 @@ impl<'a> Policy<'a> {
                 probe(node);
             }
         }
-    }
-
-    /// Whether some network permission denies; if not, a grant settles a question that could be asked in two ways.
-    #[inline(always)]
-    pub(super) fn has_network_denies(&self) -> bool {
-        self.meta.flags & flags::NETWORK_DENIES != 0
+        if self.may_be_broad(remote.address, bit) {
+            self.find_broad_outside(shortest, tuple, remote, bit, finding);
+        }
     }
 
     /// The ScID and rule that a parent's exec of a labelled binary leads to.

@@ -3,7 +3,9 @@
 
 use super::super::condition::CONDITIONAL;
 use super::super::ids::{ScId, SnId};
-use super::super::image::{Entry, NetworkEntry, NodeLimit, PortEntry, Table};
+use super::super::image::{
+    BroadEntry, Entry, Lane, NetworkEntry, NodeLimit, PortEntry, SetId, Table,
+};
 use super::super::permission::Tuple;
 use super::Policy;
 
@@ -62,24 +64,49 @@ impl<'a> Policy<'a> {
         let ports = self.entries(&self.meta.ports);
         let all = networks.chain(ports.map(|it: PortEntry| (it.tuple(), it.rule)));
         let mut len = 0_usize;
+        let mut add = |zone: ScId| {
+            if let Err(at) = room.get(..len)?.binary_search(&zone) {
+                let mut moved = zone;
+                for slot in room.get_mut(at..=len)? {
+                    core::mem::swap(slot, &mut moved);
+                }
+                len = len.wrapping_add(1);
+            }
+            Some(())
+        };
+        let is_limited = |rule: u32, end| {
+            rule & CONDITIONAL != 0 && self.node_limits(rule, end).next().is_some()
+        };
         for (it, rule) in all.filter(|(it, _)| ![it.source, it.target].contains(&ScId::OUTSIDE)) {
             for (zone, node, end) in [
                 (it.source, it.source_node, NodeLimit::SOURCE),
                 (it.target, it.target_node, NodeLimit::TARGET),
             ] {
-                let is_limited =
-                    || rule & CONDITIONAL != 0 && self.node_limits(rule, end).next().is_some();
-                if node.is_none() && !is_limited() {
-                    continue;
-                }
-                if let Err(at) = room.get(..len)?.binary_search(&zone) {
-                    let mut moved = zone;
-                    for slot in room.get_mut(at..=len)? {
-                        core::mem::swap(slot, &mut moved);
-                    }
-                    len = len.wrapping_add(1);
+                if !node.is_none() || is_limited(rule, end) {
+                    add(zone)?;
                 }
             }
+        }
+        let has_nodes = |entry: &BroadEntry, is_source: bool| {
+            let (nodes, end) = if is_source {
+                (entry.source_nodes, NodeLimit::SOURCE)
+            } else {
+                (entry.target_nodes, NodeLimit::TARGET)
+            };
+            matches!(entry.lane, Lane::FROM_ZONES | Lane::TO_ZONES)
+                && (nodes != SetId::ANY || is_limited(entry.rule, end))
+        };
+        let near = self.anchors();
+        let near =
+            near.filter(|anchor| has_nodes(&self.anchored(anchor), anchor.lane.is_of_source()));
+        let far = self.broad_entries();
+        let far = far.filter(|entry| has_nodes(entry, !entry.lane.is_of_source()));
+        let far = far.flat_map(|entry| self.spans(entry.far).map(|span| span.numbers()));
+        for (first, last) in near
+            .map(|anchor| (anchor.first.0, anchor.last.0))
+            .chain(far)
+        {
+            (first..=last).try_for_each(|zone| add(ScId(zone)))?;
         }
         Some(len)
     }

@@ -3,6 +3,7 @@
 
 mod access;
 mod accounts;
+mod broad;
 mod condition;
 mod container;
 mod entry;
@@ -19,6 +20,7 @@ mod workload;
 
 pub use access::{AccessEntry, ProcessEntry, SocketEntry, SystemEntry};
 pub use accounts::{AccountRange, ReservedPorts};
+pub use broad::{filter_bit, Anchor, BroadEntry, Lane, SetId, Span};
 pub use condition::ConditionEntry;
 pub use container::ContainerEntry;
 pub use entry::{Entry, Text};

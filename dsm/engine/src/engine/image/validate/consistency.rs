@@ -11,7 +11,7 @@ use super::super::super::policy::Policy;
 use super::super::super::protocols;
 use super::super::entries::{
     ContainerEntry, Entry, FileEntry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry,
-    ProcessEntry, ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, Text, UnixEntry,
+    ProcessEntry, ProgramEntry, SetId, SocketEntry, SocketLabelEntry, SystemEntry, Text, UnixEntry,
 };
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
@@ -19,6 +19,8 @@ use super::super::layout::Kind;
 use super::super::meta::PolicyMeta;
 use super::super::table::Table;
 use super::check::{check, check_format, each};
+
+const RECEIVE: u16 = NetworkPermission::Receive.bit();
 
 /// What the rules of an image use.
 pub(super) struct Summary {
@@ -50,6 +52,7 @@ impl Summary {
         summary.add_outsides(bytes, meta)?;
         summary.add_systems(bytes, meta)?;
         let policy = Policy::from_validated(bytes, meta);
+        summary.add_broad(&policy);
         let modes = policy.files().take_while(|it| it.path.is_empty()).count();
         summary.meta.file_modes = Text {
             len: modes.wrapping_mul(FileEntry::HEAD_LEN) as u32,
@@ -80,6 +83,7 @@ impl Summary {
             let is_inside = ![e.source, e.target].contains(&ScId::OUTSIDE);
             self.meta.limited_networks |= is_inside && is_limited(e.rule);
             self.flags |= network_flags([e.source_node, e.target_node], e.deny);
+            self.meta.receive_denies |= e.deny & RECEIVE != 0;
             self.meta.zone_denies |= e.deny != 0 && is_inside;
             self.meta.requests |=
                 has_bit(meta, (REQUEST, 6), at.wrapping_add(12), [e.allow, e.deny])?;
@@ -87,8 +91,8 @@ impl Summary {
         })?;
         each(bytes, &meta.ports, |at, e: PortEntry| {
             self.flags |= network_flags([e.source_node, e.target_node], e.deny);
-            self.meta.zone_denies |= e.deny & !ASSOCIATE != 0;
-            self.meta.sctp_zone_denies |= e.deny & ASSOCIATE != 0;
+            self.add_between_zones([e.allow, e.deny], true);
+            self.meta.receive_denies |= e.deny & RECEIVE != 0;
             self.meta.sctp |= has_bit(
                 meta,
                 (ASSOCIATE, 11),
@@ -97,10 +101,43 @@ impl Summary {
             )?;
             self.meta.limited_networks |= is_limited(e.rule);
             self.meta.requests |= (e.allow | e.deny) & REQUEST != 0;
-            let datagrams = NetworkPermission::Send.bit() | NetworkPermission::Receive.bit();
-            self.meta.client_ports |= (e.allow | e.deny) & datagrams != 0;
             Ok(())
         })
+    }
+
+    /// Notes the permissions of an entry between two zones.
+    fn add_between_zones(&mut self, [allow, deny]: [u16; 2], has_ports: bool) {
+        let datagrams = NetworkPermission::Send.bit() | RECEIVE;
+        self.meta.zone_denies |= deny & !ASSOCIATE != 0;
+        self.meta.sctp_zone_denies |= deny & ASSOCIATE != 0;
+        self.meta.port_rules |= has_ports;
+        self.meta.client_ports |= has_ports && (allow | deny) & datagrams != 0;
+    }
+
+    fn add_broad(&mut self, policy: &Policy<'_>) {
+        for entry in policy.broad_entries() {
+            let bits = entry.allow | entry.deny;
+            if entry.lane.is_of_processes() {
+                self.meta.broad.between_processes |= bits;
+                continue;
+            }
+            self.meta.requests |= bits & REQUEST != 0;
+            self.meta.sctp |= bits & ASSOCIATE != 0;
+            self.meta.protocols |= bits & protocols::MASK != 0;
+            self.meta.receive_denies |= entry.deny & RECEIVE != 0;
+            self.meta.limited_networks |=
+                [entry.source_nodes, entry.target_nodes] != [SetId::ANY; 2];
+            if entry.lane.has_outside() {
+                self.meta.broad.with_outside |= bits;
+                if entry.far == SetId::ANY {
+                    self.meta.broad.with_any_address |= bits;
+                }
+            } else {
+                self.meta.broad.between_zones |= bits;
+                self.meta.limited_networks |= policy.has_node_limits(entry.rule);
+                self.add_between_zones([entry.allow, entry.deny], entry.ports != SetId::ANY);
+            }
+        }
     }
 
     fn add_outsides(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
@@ -110,6 +147,7 @@ impl Summary {
             let masks = [e.allow, e.deny];
             self.port_lists |= before.replace(e.order()) == Some(e.order());
             self.meta.outside_prefixes.add(e.prefix);
+            self.meta.receive_denies |= e.deny & RECEIVE != 0;
             self.flags |= network_flags([SnId::NONE; 2], e.deny);
             self.meta.requests |= has_bit(meta, (REQUEST, 6), at, masks)?;
             self.meta.sctp |= has_bit(meta, (ASSOCIATE, 11), at, masks)?;

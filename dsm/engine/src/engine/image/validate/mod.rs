@@ -3,6 +3,7 @@
 //! which error an image gives.
 
 mod accounts;
+mod broad;
 mod check;
 mod consistency;
 mod files;
@@ -20,6 +21,7 @@ pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, Image
     let meta = sections::read(bytes, &header)?;
 
     node_limits::check_node_limits(bytes, &meta)?;
+    broad::check_broad(bytes, &meta)?;
     let summary = Summary::of(bytes, &meta)?;
     consistency::check_needs_version_6(bytes, &summary)?;
     consistency::check_needs_version_10(bytes, &summary)?;

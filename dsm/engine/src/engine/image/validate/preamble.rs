@@ -6,8 +6,8 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
 use super::super::layout::{
-    body, Kind, FILES, FORMAT, HEADER_LEN, MAGIC, MAX_LEN, NODE_LIMITS, RESERVED_PORTS, RESOLVERS,
-    SECTIONS, TEXTS,
+    body, Kind, ADDRESS_FILTER, FILES, FORMAT, HEADER_LEN, MAGIC, MAX_LEN, NODE_LIMITS,
+    RESERVED_PORTS, RESOLVERS, SECTIONS, TEXTS,
 };
 use super::super::meta::{PolicyMeta, REFUSE_ALL};
 use super::check::{check, check_format, field, zeros};
@@ -51,7 +51,7 @@ pub(super) fn read(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, ImageErro
 fn check_size(bytes: &[u8]) -> Result<(), ImageError> {
     let len = bytes.len();
     check(len >= body(SECTIONS), 0, "at least 256 bytes", len as u64)?;
-    check(len <= MAX_LEN, 0, "at most 67108864 bytes", len as u64)
+    check(len <= MAX_LEN, 0, "at most 33554432 bytes", len as u64)
 }
 
 fn read_format(bytes: &[u8]) -> Result<u8, ImageError> {
@@ -94,11 +94,11 @@ fn read_flags(bytes: &[u8], format: u8) -> Result<u32, ImageError> {
 fn check_section_count(bytes: &[u8], format: u8) -> Result<(), ImageError> {
     let sections = u32_at(bytes, header::SECTIONS) as usize;
     let expected = match format {
-        12.. if sections as u32 == RESERVED_PORTS => return Ok(()),
+        12.. if matches!(sections as u32, RESERVED_PORTS | ADDRESS_FILTER) => return Ok(()),
         10.. if matches!(sections as u32, NODE_LIMITS | RESOLVERS) => return Ok(()),
         10.. => (
             FILES as usize,
-            "18, 19 or 21 sections in versions 10 to 12, or 23 in version 12",
+            "18, 19 or 21 sections in versions 10 to 12, or 23 or 27 in version 12",
         ),
         9 => (Kind::Container as usize, "17 sections in version 9"),
         8 => (Kind::Program as usize, "16 sections in version 8"),

@@ -13,8 +13,9 @@ use super::super::entries::{
 use super::super::error::ImageError;
 use super::super::header;
 use super::super::layout::{
-    body, Kind, ACCOUNTS, DESCRIPTOR_LEN, FILES, HEADER_LEN, HOST_GRANTS, MAX_BUCKET_BITS,
-    MAX_BUCKET_LEN, NAMES, NODE_LIMITS, RESERVED_PORTS, RESOLVERS, TEXTS,
+    body, Kind, ACCOUNTS, ADDRESS_FILTER, ANCHORS, BROAD_ENTRIES, DESCRIPTOR_LEN, FILES,
+    HEADER_LEN, HOST_GRANTS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, NAMES, NODE_LIMITS, RESERVED_PORTS,
+    RESOLVERS, SETS, TEXTS,
 };
 use super::super::meta::PolicyMeta;
 use super::super::table::{entry_at, Table};
@@ -95,9 +96,21 @@ pub(super) fn read(bytes: &[u8], header: &PolicyMeta) -> Result<PolicyMeta, Imag
         let is_needed = meta.has_host_names() || meta.has_resolvers() || sections > RESOLVERS;
         check(is_needed, header::SECTIONS, expected, RESOLVERS.into())?;
     }
-    if sections == RESERVED_PORTS {
-        meta.accounts = accounts::read_ranges(bytes, reader.plain(21, ACCOUNTS)?, meta.rules)?;
+    if sections >= RESERVED_PORTS {
+        let ranges = reader.plain(21, ACCOUNTS)?;
+        if ranges.len != 0 || sections == RESERVED_PORTS {
+            meta.accounts = accounts::read_ranges(bytes, ranges, meta.rules)?;
+        }
         meta.reserved_ports = reader.plain(22, RESERVED_PORTS)?;
+    }
+    if sections == ADDRESS_FILTER {
+        meta.broad.entries = reader.plain(23, BROAD_ENTRIES)?;
+        meta.broad.anchors = reader.plain(24, ANCHORS)?;
+        meta.broad.sets = reader.plain(25, SETS)?;
+        meta.broad.filter = reader.plain(26, ADDRESS_FILTER)?;
+        let expected = "at most 23 sections for a policy without broad rules";
+        let is_needed = meta.broad.entries.len != 0;
+        check(is_needed, header::SECTIONS, expected, sections.into())?;
     }
     reader.finish()?;
     Ok(meta)
@@ -231,6 +244,11 @@ impl Reader<'_> {
         let (bytes, offset, count) = (self.bytes, table.index, table.count);
         let expected = "a bucket index that starts at 0";
         field(bytes, offset as usize, expected, |first| first == 0)?;
+        let longest = E::KIND.max_bucket_len(self.header.format());
+        let bounded = match longest {
+            MAX_BUCKET_LEN => "at most 64 entries in a bucket",
+            _ => "at most 4096 entries in a bucket",
+        };
         let mut start = 0_u32;
         for bucket in 0..table.mask.wrapping_add(1) {
             let at =
@@ -238,12 +256,7 @@ impl Reader<'_> {
             let expected = "an ascending bucket index within the entry count";
             let end = field(bytes, at, expected, |end| (start..=count).contains(&end))?;
             let len = end.wrapping_sub(start);
-            check(
-                len <= MAX_BUCKET_LEN,
-                at,
-                "at most 64 entries in a bucket",
-                len as u64,
-            )?;
+            check(len <= longest, at, bounded, len as u64)?;
             self.bucket::<E>(table, bucket, start, end)?;
             start = end;
         }
