@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The maximum size of a policy image. 10^6 rules need less.
-pub const MAX_IMAGE: usize = 32 << 20;
+pub const MAX_IMAGE: usize = dsi_engine::image::MAX_LEN;
 
 /// The maximum size of a policy's source. The parser accepts no larger one.
 pub const MAX_SOURCE: usize = 64 << 20;

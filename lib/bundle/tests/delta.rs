@@ -315,6 +315,36 @@ fn sections_of_unknown_kinds_travel_whole() {
 }
 
 #[test]
+fn ten_changes_to_a_long_list_of_networks_take_few_bytes() {
+    let address = |n: u32| std::net::Ipv4Addr::from_bits(0x0B00_0000 + 1024 * n).to_string();
+    let zones =
+        String::from_iter((100..600).map(|scid| format!("<zone name='z{scid}' ScID='{scid}'/>\n")));
+    for separator in ["\n", " "] {
+        let with = |version, numbers: &mut dyn Iterator<Item = u32>| {
+            let list = Vec::from_iter(numbers.map(address)).join(separator);
+            let source = format!(
+                "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing'>{zones}<addresses name='blocked'>{list}</addresses>\
+                 <deny from='100-599' to='blocked'/><deny from='blocked' to='100-599'/>\
+                 <allow from='100-599' to='100-599' tcp='80'/></DSP>"
+            );
+            policy_with(version, &source, Defaults::Safe)
+        };
+        let base = with(1, &mut (0..20_000));
+        let kept = (0..20_000).filter(|n| n % 3000 != 7);
+        let new = with(2, &mut kept.chain([30_000, 40_000, 50_000]));
+        let mut delta = delta(&base, &new);
+        assert!(delta.encoded_len() < 2000, "{}", delta.encoded_len());
+
+        let sets = &mut delta.sections[25];
+        sets.edits[0] = u32::MAX;
+        assert!(matches!(
+            apply((&base).into(), &delta),
+            Err(DeltaError::Malformed(_))
+        ));
+    }
+}
+
+#[test]
 fn wrong_base_gives_no_valid_policy() {
     let rules = pairs(100);
     let base = policy(1, &with_zones(&rules));

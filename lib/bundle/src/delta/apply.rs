@@ -43,22 +43,22 @@ pub fn apply(base: Parts<'_>, delta: &PolicyDelta) -> Result<PolicyBundle, Delta
     Ok(PolicyBundle {
         version: delta.version,
         image: image(base.image, delta)?,
-        source: source(base.source, delta)?,
+        source: edited(base.source, &delta.source, &delta.added_source)?,
         signature: delta.signature.to_vec(),
     })
 }
 
-fn source(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
-    const MALFORMED: DeltaError = DeltaError::Malformed("edits within the source");
-    let (mut old, mut added) = (base, &*delta.added_source);
-    let mut source = Vec::with_capacity(old.len().saturating_add(added.len()));
-    for [stay, go, come] in edits(&delta.source)? {
-        source.extend_from_slice(old.split_off(..*stay as usize).ok_or(MALFORMED)?);
+/// The bytes of a source or section after some edits, which insert the bytes of `added`.
+fn edited(mut old: &[u8], numbers: &[u32], mut added: &[u8]) -> Result<Vec<u8>, DeltaError> {
+    const MALFORMED: DeltaError = DeltaError::Malformed("edits within the source or section");
+    let mut new = Vec::with_capacity(old.len().saturating_add(added.len()));
+    for [stay, go, come] in edits(numbers)? {
+        new.extend_from_slice(old.split_off(..*stay as usize).ok_or(MALFORMED)?);
         old.split_off(..*go as usize).ok_or(MALFORMED)?;
-        source.extend_from_slice(added.split_off(..*come as usize).ok_or(MALFORMED)?);
+        new.extend_from_slice(added.split_off(..*come as usize).ok_or(MALFORMED)?);
     }
-    source.extend_from_slice(old);
-    Ok(source)
+    new.extend_from_slice(old);
+    Ok(new)
 }
 
 fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
@@ -84,7 +84,17 @@ fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
     image.extend_from_slice(header);
     for (descriptor, section) in Descriptor::all(header).zip(&delta.sections) {
         let room = len.checked_sub(image.len()).ok_or(DeltaError::TooLarge)?;
-        if section.whole.is_empty() {
+        if !section.edits.is_empty() {
+            let bytes = edited(
+                section_of(base, descriptor.kind),
+                &section.edits,
+                &section.added,
+            )?;
+            if bytes.len() > room {
+                return Err(DeltaError::TooLarge);
+            }
+            image.extend(bytes);
+        } else if section.whole.is_empty() {
             descriptor.fill(base, &rules, section, seed, room, &mut image)?;
         } else if section.whole.len() <= room {
             image.extend_from_slice(&section.whole);
@@ -95,11 +105,21 @@ fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
     Ok(image)
 }
 
+/// The bytes of an image's section of some kind, with its padding; none if it has no such section.
+pub(super) fn section_of(image: &[u8], kind: u32) -> &[u8] {
+    let mut rest = Descriptor::all(image).skip_while(|section| section.kind != kind);
+    let mut bytes = || {
+        let start = rest.next()?.offset;
+        image.get(start..rest.next().map_or(image.len(), |next| next.offset))
+    };
+    bytes().unwrap_or_default()
+}
+
 /// A section's descriptor in an image's header.
 #[derive(Clone, Copy)]
 pub(super) struct Descriptor {
     pub(super) kind: u32,
-    pub(super) offset: usize,
+    offset: usize,
     count: usize,
     bits: u32,
 }

@@ -5,17 +5,20 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use dsi_api::v1::{PolicyDelta, SectionDelta};
 use dsi_engine::condition::CONDITIONAL;
-use dsi_engine::image::{body, header};
+use dsi_engine::image::{BROAD_ENTRIES, MAGIC_SAFE_DEFAULTS, body, header};
 use gix_imara_diff::{Algorithm, Diff, InternedInput, Token};
 
-use super::apply::{Descriptor, apply, word};
+use super::apply::{Descriptor, apply, section_of, word};
 use super::parts::Parts;
 use crate::limits::MAX_SOURCE;
 
-/// A policy source whose average line has more bytes than this is compared tag by tag, not line by line.
-const LONG_LINE: usize = 1024;
+/// A line of a policy source with more bytes than this is compared tag by tag, and such a tag word by word.
+const LONG_PIECE: usize = 1024;
 
-/// The maximum number of rules, or of lines or tags of a policy source, that are compared for a delta.
+/// The sections of broad rules are compared in pieces of this many bytes, which hold an anchor or an address.
+const SECTION_PIECE: usize = 16;
+
+/// The maximum number of rules, or of pieces of a source or section, that are compared for a delta.
 const MAX_PIECES: usize = 1 << 20;
 
 /// The diff algorithm: Myers' with git's heuristics, which give up on a minimal diff where it is expensive. For n
@@ -47,7 +50,7 @@ pub fn make(base: Parts<'_>, new: Parts<'_>) -> Option<PolicyDelta> {
         base_version: base.version,
         header: header.to_vec().into(),
         rules: edits.collect(),
-        sections: added(new.image, &changes)?,
+        sections: section_deltas(base.image, new.image, &changes)?,
         source,
         added_source: added_source.into(),
         signature: new.signature.to_vec().into(),
@@ -82,30 +85,47 @@ fn rules_of(policy: Parts<'_>) -> Option<Vec<u64>> {
     Some(numbers)
 }
 
-/// For each section, the entries of the new rules, or the whole section if `Descriptor::kind` gives no kind for it.
-fn added(image: &[u8], changes: &Diff) -> Option<Vec<SectionDelta>> {
-    let descriptors: Vec<_> = Descriptor::all(image).collect();
-    let ends = descriptors.iter().skip(1).map(|next| next.offset);
-    let mut sections = Vec::with_capacity(descriptors.len());
-    for (section, end) in descriptors.iter().zip(ends.chain([image.len()])) {
-        let (mut added, mut whole) = (Vec::new(), Vec::new());
+/// For each section, the entries of the new rules. Where `Descriptor::kind` gives no kind, the edits of its bytes, or all of them.
+fn section_deltas(base: &[u8], image: &[u8], changes: &Diff) -> Option<Vec<SectionDelta>> {
+    // A release that reads no such image knows no edits of sections.
+    let may_edit = image.get(..header::TOTAL_LEN) >= Some(&MAGIC_SAFE_DEFAULTS);
+    let delta_of = |section: Descriptor| {
+        let mut delta = SectionDelta::default();
+        let [old, new] = [base, image].map(|image| section_of(image, section.kind));
         if let Some(kind) = section.kind() {
             let len = kind.entry_len();
+            let mut added = Vec::new();
             for entry in section.entries(image, len)?.chunks_exact(len) {
                 let (_, rule) = parted(entry)?;
                 if changes.is_added(index(rule)? as u32) {
                     added.extend_from_slice(entry);
                 }
             }
+            delta.added = added.into();
+        } else if may_edit && let Some((edits, added)) = edits_of_section(section.kind, old, new) {
+            delta.edits = edits;
+            delta.added = added.into();
         } else {
-            whole.extend_from_slice(image.get(section.offset..end)?);
+            delta.whole = new.to_vec().into();
         }
-        sections.push(SectionDelta {
-            added: added.into(),
-            whole: whole.into(),
-        });
+        Some(delta)
+    };
+    Descriptor::all(image).map(delta_of).collect()
+}
+
+/// The byte edits between two versions of a section; `None` if it is better sent whole. Only the sections of broad rules are
+/// compared, because a small change moves or renumbers most entries of the others.
+fn edits_of_section(kind: u32, old: &[u8], new: &[u8]) -> Option<(Vec<u32>, Vec<u8>)> {
+    if new.is_empty() {
+        return None;
     }
-    Some(sections)
+    if old == new {
+        return Some((vec![0; 3], Vec::new()));
+    }
+    if kind < BROAD_ENTRIES || old.is_empty() {
+        return None;
+    }
+    edits_of(old, new, |bytes| bytes.chunks(SECTION_PIECE))
 }
 
 /// Splits an entry into its content and its rule id.
@@ -123,17 +143,29 @@ fn index(rule: u32) -> Option<usize> {
 
 /// The byte edits between two sources, and the bytes that they add; `None` if a source has too many pieces.
 fn edits_of_source(base: &[u8], new: &[u8]) -> Option<(Vec<u32>, Vec<u8>)> {
-    let count = |text: &[u8], end: u8| text.iter().filter(|byte| **byte == end).count();
-    let end = match count(new, b'\n').saturating_mul(LONG_LINE) < new.len() {
-        true => b'>',
-        false => b'\n',
-    };
-    if count(base, end).max(count(new, end)) >= MAX_PIECES {
+    fn split_long<'s>(piece: &'s [u8], ends: &'static [u8]) -> impl Iterator<Item = &'s [u8]> {
+        let is_long = piece.len() > LONG_PIECE;
+        piece.split_inclusive(move |byte| is_long && ends.contains(byte))
+    }
+    edits_of(base, new, |source| {
+        let lines = source.split_inclusive(|byte| *byte == b'\n');
+        let tags = lines.flat_map(|line| split_long(line, b">"));
+        tags.flat_map(|tag| split_long(tag, b" ,\t\r"))
+    })
+}
+
+/// The same for any bytes, which `pieces` splits.
+fn edits_of<'b, P: Iterator<Item = &'b [u8]>>(
+    base: &'b [u8],
+    new: &'b [u8],
+    pieces: impl Fn(&'b [u8]) -> P,
+) -> Option<(Vec<u32>, Vec<u8>)> {
+    let mut input = InternedInput::default();
+    input.update_before(pieces(base).take(MAX_PIECES));
+    input.update_after(pieces(new).take(MAX_PIECES));
+    if input.before.len().max(input.after.len()) >= MAX_PIECES {
         return None;
     }
-    let mut input = InternedInput::default();
-    input.update_before(base.split_inclusive(|byte| *byte == end));
-    input.update_after(new.split_inclusive(|byte| *byte == end));
     let len = |pieces: &[Token]| -> usize {
         let lens = pieces.iter().map(|piece| input.interner[*piece].len());
         lens.sum()
@@ -155,7 +187,7 @@ fn edits_of_source(base: &[u8], new: &[u8]) -> Option<(Vec<u32>, Vec<u8>)> {
         let last = alike(gone[first..].iter().rev(), come[first..].iter().rev());
         let come = &come[first..come.len() - last];
         let gone = gone.len() - first - last;
-        // The casts are lossless, because the length of a policy source fits into 32 bits.
+        // The casts are lossless, because the length of a source or image fits into 32 bits.
         edits.extend([stay + same + first, gone, come.len()].map(|number| number as u32));
         added.extend_from_slice(come);
         stay = last;
