@@ -26,6 +26,7 @@ pub(super) struct Table {
     name: &'static str,
     marker: Option<PathBuf>,
     may_exist: bool,
+    is_additive: bool,
     /// The nftables table's definition that was loaded last, and the listing that `nft` printed for it then.
     loaded: Option<(String, Vec<u8>)>,
 }
@@ -42,8 +43,17 @@ impl Table {
             program: program.into(),
             name,
             may_exist: marker.as_deref().is_some_and(Path::exists),
+            is_additive: false,
             marker,
             loaded: None,
+        }
+    }
+
+    /// While the table is additive, it keeps the rules that the kernel has: a definition adds to them, and
+    /// [`Self::remove`] does nothing.
+    pub(super) fn set_additive(&mut self, is_additive: bool) {
+        if std::mem::replace(&mut self.is_additive, is_additive) != is_additive {
+            self.loaded = None;
         }
     }
 
@@ -97,7 +107,7 @@ impl Table {
 
     /// Removes the table, if this or an earlier manager may have loaded it.
     pub(super) async fn remove(&mut self) -> Result<(), NftError> {
-        if !self.may_exist {
+        if !self.may_exist || self.is_additive {
             return Ok(());
         }
         match self.replace("").await {
@@ -115,9 +125,14 @@ impl Table {
         Ok(())
     }
 
-    /// Deletes the table and loads a definition, in one transaction. Only a table that exists can be deleted.
+    /// Deletes the table, unless it is additive, and loads a definition, in one transaction. Only a table that exists can
+    /// be deleted.
     async fn replace(&self, definition: &str) -> Result<(), NftError> {
-        let script = format!("add table {0}\ndelete table {0}\n{definition}", self.name);
+        let script = if self.is_additive {
+            definition.to_owned()
+        } else {
+            format!("add table {0}\ndelete table {0}\n{definition}", self.name)
+        };
         self.nft(&["--file", "-"], script).await.map(drop)
     }
 

@@ -1,7 +1,7 @@
 //! The service that keeps lagging nodes from the pods that they would take for `outside` (docs/internals/pods.md).
 //!
-//! The leader's answers pass through it to the gate, so a pod starts only once it is in the nftables table. A new leader
-//! cannot know which pods an offline node has missed, so this node keeps that on disk.
+//! The leader's answers pass through it to the gate, so a pod starts only once it is in the nftables table and in the
+//! file from which a later manager can restore that table. A later manager removes no rule until the leader answers it.
 
 #[cfg(test)]
 mod tests;
@@ -111,7 +111,8 @@ impl Filter {
     pub(crate) async fn run(mut self) {
         let mut table = nft::Table::new(&self.program, TABLE, self.marker.clone());
         let mut missed = Missed::read(&self.file).unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot read {FILE}; lagging nodes can reach the running pods as outside");
+            tracing::error!(%error, "cannot read {FILE}; all running pods count as new");
+            self.pods.answered(PodOutcome::default());
             Missed::default()
         });
         let mut saved = missed.clone();
@@ -120,32 +121,45 @@ impl Filter {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut waiting = None;
         let mut loaded = None;
+        let mut has_answer = false;
         loop {
             tokio::select! {
                 Ok(()) = self.answers.changed() => {
                     let answer = self.answers.borrow_and_update().clone();
                     missed.follow(&self.pods.outcome.borrow(), &answer);
                     waiting = Some(answer);
+                    if !std::mem::replace(&mut has_answer, true) {
+                        loaded = None;
+                    }
                 }
                 Ok(()) = owners.changed(), if !missed.0.is_empty() => {}
                 Ok(()) = self.link.state.changed() => {}
                 _ = checks.tick() => loaded = None,
             }
+            let mut unsaved = None;
             if missed != saved {
                 match missed.save(self.file.clone()).await {
                     Ok(()) => saved = missed.clone(),
-                    Err(error) => tracing::warn!(%error, "cannot save {FILE}"),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot save {FILE}");
+                        unsaved = Some(error.to_string());
+                    }
                 }
             }
             if let Some(rules) = self.rules(&missed)
-                && loaded.as_ref() != Some(&rules)
+                && (loaded.as_ref() != Some(&rules) || unsaved.is_some())
             {
-                let result = load(&mut table, &rules).await;
-                let error = result.as_ref().err().map(|error| {
+                // This file or the pods' owners may be lost or out of date, and the kernel's rules are not.
+                table.set_additive(!has_answer && self.is_enforcing());
+                let failure = match load(&mut table, &rules).await {
+                    Ok(()) => unsaved,
+                    Err(error) => Some(error.to_string()),
+                };
+                let error = failure.as_ref().map(|error| {
                     format!("cannot update the filter between new pods and lagging nodes: {error}")
                 });
                 self.link.server.set_error(error.unwrap_or_default());
-                if result.is_err() && !rules.is_empty() {
+                if failure.is_some() && !rules.is_empty() {
                     loaded = None;
                     continue;
                 }
@@ -155,6 +169,12 @@ impl Filter {
                 self.pods.answered(answer);
             }
         }
+    }
+
+    fn is_enforcing(&self) -> bool {
+        let state = self.link.state.borrow();
+        let policy = state.policy.as_ref();
+        policy.is_some_and(|policy| policy.meta().enforcing())
     }
 
     /// The rules of the nftables table, one on each line. None until the manager has its policy and its node map.

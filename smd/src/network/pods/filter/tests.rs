@@ -19,11 +19,14 @@ use crate::runtime::service_link::ServiceLinks;
 
 const OPTIONAL: &str = "mode='enforcing' encryption='optional'";
 
-/// Keeps the last script that it has loaded, and fails while the file `broken` exists.
+/// Keeps the scripts that it has loaded since the table was last deleted, and fails while the file `broken` exists.
 const NFT: &str = "#!/bin/sh
 cd \"$(dirname \"$0\")\"
 [ ! -e broken ] || { echo 'Error: no memory' >&2; exit 1; }
-[ \"$1\" != --file ] || { cat >next && mv next loaded; }
+[ \"$1\" = --file ] || exit 0
+cat >next
+grep -q '^delete table' next || [ ! -e loaded ] || cat loaded >>next
+mv next loaded
 ";
 
 fn pod(host: u8) -> IpAddr {
@@ -206,4 +209,67 @@ async fn pod_waits_while_the_filter_cannot_be_loaded() {
     .await;
     assert_eq!(node.rules(), [SECOND_LACKS_13]);
     assert_eq!(node.error(), "");
+}
+
+#[tokio::test]
+async fn only_pods_that_need_the_filter_wait_while_it_cannot_be_saved() {
+    let node = Node::new(OPTIONAL);
+    node.answer(&[], &[]).await;
+    let file = node.directory.path().join(FILE);
+    fs::create_dir(&file).unwrap();
+    node.answer(&[11], &[]).await;
+    let answer = node.send(&[11, 13], &[2]);
+    until_true("the error", async || node.error().contains(FILE)).await;
+    assert_eq!(node.pods.outcome.borrow().ready.len(), 1);
+    assert_eq!(node.rules(), [SECOND_LACKS_13]);
+    fs::remove_dir(&file).unwrap();
+    let has_started = async || *node.pods.outcome.borrow() == answer;
+    until_true("the pod starts", has_started).await;
+    assert_eq!(node.error(), "");
+
+    // Once no node lags, or under a permissive policy, no pod needs the filter.
+    fs::remove_file(&file).unwrap();
+    fs::create_dir(&file).unwrap();
+    assert!(node.answer(&[11, 13, 15], &[]).await.is_empty());
+    node.set_policy("mode='permissive'");
+    assert!(node.answer(&[11, 13, 15, 17], &[2]).await.is_empty());
+}
+
+/// Restarts the service of a node whose pod 13 is filtered, with this content of its file.
+async fn restarted_with(content: &str) -> Node {
+    let mut node = Node::new(OPTIONAL);
+    node.answer(&[11], &[]).await;
+    node.answer(&[11, 13], &[2]).await;
+    node.service.shutdown().await;
+    fs::write(node.directory.path().join(FILE), content).unwrap();
+    // The service clears the error after its first update of the table.
+    let link = node.links.link("pod-filter");
+    link.server.set_error("not started");
+    node.start();
+    until_true("the first update", async || node.error().is_empty()).await;
+    node
+}
+
+#[tokio::test]
+async fn damaged_file_keeps_the_rules_and_then_all_pods_count_as_missed() {
+    let node = restarted_with("{").await;
+    assert_eq!(node.rules(), [SECOND_LACKS_13]);
+    let both = SECOND_LACKS_13.replace(".13/32", ".11/32, .13/32");
+    assert_eq!(node.answer(&[11, 13], &[2]).await, [both]);
+    assert!(node.answer(&[11, 13], &[]).await.is_empty());
+}
+
+#[tokio::test]
+async fn outdated_file_only_adds_rules_until_the_leader_answers() {
+    let node = restarted_with(r#"{"3":["10.77.0.11"]}"#).await;
+    let third = "ip daddr { .11/32 } ip saddr { .3/32, .31/32 } counter drop";
+    assert_eq!(node.rules(), [third, SECOND_LACKS_13]);
+    assert!(node.answer(&[11, 13], &[]).await.is_empty());
+}
+
+#[tokio::test]
+async fn permissive_policy_removes_the_rules_of_an_earlier_manager() {
+    let node = restarted_with("{").await;
+    node.set_policy("mode='permissive'");
+    node.until_rules(&[]).await;
 }
