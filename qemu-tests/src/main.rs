@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dsi_harness::runner::{Options, run_with_sequences};
+use dsi_harness::runner::{Options, run};
 use dsi_harness::shell;
 use dsi_harness::{Need, Suite};
-use dsi_qemu_tests::suites::{ALL, BENCHMARKS, LONG, SEQUENCES, SLOW, choice};
+use dsi_qemu_tests::suites::{ALL, BENCHMARKS, LONG, SEQUENCES, SLOW};
 
 const USAGE: &str =
     "usage: dsi-qemu-tests [--list] [--filter TEXT] [--kernel RELEASE] [--jobs N] [--bound SECONDS]
@@ -15,7 +15,7 @@ Boots nodes in QEMU and runs the suites on them. Logs go to target/qemu/SUITE/NO
 --list            list the tests
 --suites          list the suites, each with its kind: standard, long or benchmark
 --filter TEXT     run only tests whose 'suite/test' contains TEXT, or one of TEXT,TEXT,...; a long suite or a
-                  benchmark runs only if TEXT starts with its name
+                  benchmark runs only if a TEXT starts with its name. Each TEXT must select a test
 --kernel RELEASE  the stock kernel to boot (default, newest or a release); its logs go to target/qemu/RELEASE/
 --jobs N          the number of suites to run in parallel (default: 1)
 --bound SECONDS   the time limit of a test; exceeding it stops the guests (default: 900)
@@ -29,10 +29,7 @@ exit code: 0 all passed, 1 a test failed, 2 usage error, 3 the harness failed";
 
 fn main() -> ExitCode {
     match options(std::env::args().skip(1)) {
-        Ok(Do::Tests(options)) => {
-            let suites = choice(options.filter.as_deref());
-            ExitCode::from(run_with_sequences(suites, SEQUENCES, &options))
-        }
+        Ok(Do::Tests(options)) => ExitCode::from(run(ALL, LONG, SEQUENCES, &options)),
         Ok(Do::Shell {
             kernel,
             nodes,
@@ -40,7 +37,7 @@ fn main() -> ExitCode {
             no_build,
         }) => match shell::run(
             &kernel,
-            choice(Some(&nodes)),
+            &[ALL, LONG].concat(),
             &nodes,
             &needs,
             no_build,

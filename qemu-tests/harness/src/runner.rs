@@ -5,7 +5,7 @@
 //! test that did not run must never count as passed.
 
 use std::any::Any;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -97,39 +97,55 @@ fn whole_name(suite: &Suite, test: &Test) -> String {
     format!("{}/{}", suite.name, test.name)
 }
 
-/// Each suite with those of its tests that the filter leaves.
-fn select(suites: &[Suite], filter: Option<&str>) -> Vec<(Suite, Vec<Test>)> {
-    suites
-        .iter()
-        .map(|suite| {
-            let wanted = |test: &&Test| {
-                filter.is_none_or(|filter| {
-                    let name = whole_name(suite, test);
-                    filter.split(',').any(|part| name.contains(part))
-                })
-            };
-            (
-                *suite,
-                suite
-                    .tests
-                    .iter()
-                    .filter(wanted)
-                    .copied()
-                    .collect::<Vec<_>>(),
-            )
-        })
-        .filter(|(_, tests)| !tests.is_empty())
-        .collect()
+/// Each suite with those of its tests that the filter selects. A `long` suite is selected only by a part of the filter
+/// that starts with its name. The error is a part that selects nothing.
+fn select<'f>(
+    standard: &[Suite],
+    long: &[Suite],
+    filter: Option<&'f str>,
+) -> Result<Vec<(Suite, Vec<Test>)>, &'f str> {
+    let Some(filter) = filter else {
+        let whole = |suite: &Suite| (*suite, suite.tests.to_vec());
+        return Ok(standard.iter().map(whole).collect());
+    };
+    let mut names = BTreeSet::new();
+    for part in filter.split(',') {
+        let named = long.iter().filter(|suite| part.starts_with(suite.name));
+        let matching: Vec<String> = named
+            .chain(standard)
+            .flat_map(|suite| suite.tests.iter().map(|test| whole_name(suite, test)))
+            .filter(|name| name.contains(part))
+            .collect();
+        if part.is_empty() || matching.is_empty() {
+            return Err(part);
+        }
+        names.extend(matching);
+    }
+    let selected = long.iter().chain(standard).map(|suite| {
+        let mut tests = suite.tests.to_vec();
+        tests.retain(|test| names.contains(&whole_name(suite, test)));
+        (*suite, tests)
+    });
+    Ok(selected.filter(|(_, tests)| !tests.is_empty()).collect())
 }
 
-/// Runs the suites as asked and prints what came of them; returns the process' exit code.
-pub fn run(suites: &[Suite], options: &Options) -> u8 {
-    run_with_sequences(suites, &[], options)
+/// Reports why no test runs, and returns the exit code.
+fn refuse(why: &str) -> u8 {
+    println!("FAULT {why}\n0 passed, 0 failed, 0 skipped");
+    3
 }
 
-/// As [`run`]. In the suites that `sequences` names, each test continues from the one before, so a failure skips the rest.
-pub fn run_with_sequences(suites: &[Suite], sequences: &[&str], options: &Options) -> u8 {
-    let mut selected = select(suites, options.filter.as_deref());
+/// Runs the selected tests, prints their results, and returns the exit code. In the suites that `sequences` names, each
+/// test continues from the one before, so a failure skips the rest.
+pub fn run(standard: &[Suite], long: &[Suite], sequences: &[&str], options: &Options) -> u8 {
+    let mut selected = match select(standard, long, options.filter.as_deref()) {
+        Ok(selected) => selected,
+        Err(part) => {
+            return refuse(&format!(
+                "'{part}' in the filter selects no test; to select from a long suite, start with its name (see --suites)"
+            ));
+        }
+    };
     selected.retain_mut(|(suite, tests)| {
         tests.retain(|test| {
             let name = whole_name(suite, test);
@@ -152,12 +168,7 @@ pub fn run_with_sequences(suites: &[Suite], sequences: &[&str], options: &Option
     }
     let total: usize = selected.iter().map(|(_, tests)| tests.len()).sum();
     if total == 0 {
-        println!(
-            "FAULT no test's name contains '{}'",
-            options.filter.as_deref().unwrap_or_default()
-        );
-        println!("0 passed, 0 failed, 0 skipped");
-        return 3;
+        return refuse("all selected tests are left to the full run");
     }
     let mut needs: Vec<Need> = selected
         .iter()
@@ -628,15 +639,44 @@ mod tests {
         ],
     };
 
+    /// The selected tests of [`SUITE`] and of its long twin, `slow`.
+    fn selected(filter: Option<&str>) -> Result<String, &str> {
+        let slow = Suite {
+            name: "slow",
+            ..SUITE
+        };
+        let mut names = Vec::new();
+        for (suite, tests) in select(&[SUITE], &[slow], filter)? {
+            names.extend(tests.iter().map(|test| whole_name(&suite, test)));
+        }
+        Ok(names.join(" "))
+    }
+
     #[test]
-    fn the_filter_looks_at_whole_names() {
-        assert_eq!(select(&[SUITE], None)[0].1.len(), 2);
-        assert_eq!(
-            select(&[SUITE], Some("some/two"))[0].1[0].name,
-            "two-denied"
-        );
-        assert!(select(&[SUITE], Some("three")).is_empty());
-        assert_eq!(select(&[SUITE], Some("three,one,two"))[0].1.len(), 2);
+    fn each_part_of_the_filter_selects_its_own_tests() {
+        assert_eq!(selected(None).unwrap(), "some/one-ok some/two-denied");
+        for (filter, names) in [
+            ("some/two", "some/two-denied"),
+            ("two,one,some/", "some/one-ok some/two-denied"),
+            ("slow/", "slow/one-ok slow/two-denied"),
+            ("slow/one,two", "slow/one-ok some/two-denied"),
+            ("some/two,slow/one", "slow/one-ok some/two-denied"),
+        ] {
+            assert_eq!(selected(Some(filter)).unwrap(), names, "{filter}");
+        }
+    }
+
+    #[test]
+    fn a_part_that_selects_nothing_is_an_error() {
+        for (filter, part) in [
+            ("three", "three"),
+            ("one,three", "three"),
+            ("slow/three,some/", "slow/three"),
+            ("slow/,low/", "low/"),
+            ("one,", ""),
+        ] {
+            assert_eq!(selected(Some(filter)), Err(part), "{filter}");
+        }
     }
 
     #[test]

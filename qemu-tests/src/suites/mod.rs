@@ -185,7 +185,7 @@ pub const SEQUENCES: &[&str] = &[
     "upgrade",
 ];
 
-/// Suites that take long: they run only if the filter begins with their name.
+/// Suites that take long: they run only if a part of the filter begins with their name.
 pub const LONG: &[Suite] = &[
     ansible::SUITE,
     applications::SUITE,
@@ -241,9 +241,3 @@ pub const BENCHMARKS: &[&str] = &[
     "pod-starts",
     "wire",
 ];
-
-/// The suites that a filter may choose from.
-pub fn choice(filter: Option<&str>) -> &'static [Suite] {
-    let named = |suite: &Suite| filter.is_some_and(|filter| filter.starts_with(suite.name));
-    if LONG.iter().any(named) { LONG } else { ALL }
-}
