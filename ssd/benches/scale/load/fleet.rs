@@ -83,6 +83,8 @@ struct Shared {
     holding: watch::Sender<bool>,
     /// How many snapshots they have received.
     snapshots: AtomicUsize,
+    /// How many messages other than heartbeats the managers have received.
+    updates: AtomicUsize,
 }
 
 impl Fleet {
@@ -102,6 +104,7 @@ impl Fleet {
                 faults: Mutex::default(),
                 holding: watch::Sender::new(true),
                 snapshots: AtomicUsize::default(),
+                updates: AtomicUsize::default(),
             }),
             known: Vec::new(),
             holders: Vec::new(),
@@ -175,6 +178,11 @@ impl Fleet {
     /// How many snapshots the holders have received together.
     pub fn snapshots(&self) -> usize {
         self.shared.snapshots.load(Ordering::Relaxed)
+    }
+
+    /// How many snapshots, and messages other than heartbeats, the managers have received together.
+    pub fn received(&self) -> usize {
+        self.snapshots() + self.shared.updates.load(Ordering::Relaxed)
     }
 
     /// Fails if any manager received an invalid message.
@@ -311,7 +319,11 @@ impl Manager {
             };
             *pause = PAUSE[0];
             let mut known = 0;
-            match message.map_err(Failure::from)? {
+            let message: ToManager = message.map_err(Failure::from)?;
+            if message.heartbeat.is_none() {
+                self.shared.updates.fetch_add(1, Ordering::Relaxed);
+            }
+            match message {
                 ToManager {
                     policy: Some(policy),
                     ..

@@ -5,6 +5,7 @@
 
 mod fleet;
 pub mod flows;
+mod idle;
 mod members;
 mod peers;
 mod policy;
@@ -310,22 +311,8 @@ pub async fn measure(load: &Load, log: impl Fn(&str)) -> Result<Vec<Figure>, Fai
     let median = waits.get(waits.len() / 2);
     figures.extend(median.map(|it| ("cold start: keys of a contact, ms", 1e3 * it.as_secs_f64())));
 
-    // The server is still storing the managers' key reports.
-    let written = || {
-        load.directory
-            .join("server/store.redb")
-            .metadata()?
-            .modified()
-    };
-    let is_quiet = || written().is_ok_and(|at| at.elapsed().is_ok_and(|age| age >= load.idle / 20));
-    until("the store is quiet", is_quiet).await?;
-    let stored = since.took(&server)?.seconds;
-    figures.push(("cold start: the store is quiet, s", stored));
-
     log("nothing happens");
-    let since = Since::now(&server)?;
-    tokio::time::sleep(load.idle).await;
-    let took = since.took(&server)?;
+    let took = idle::measure(&profile, &server, &fleet, load.idle).await?;
     let memory = server.usage()?.memory - empty;
     figures.extend([
         (
