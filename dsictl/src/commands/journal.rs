@@ -3,7 +3,7 @@
 //! profile, where the servers cannot change it.
 
 use std::{
-    io::{self, IsTerminal, Write},
+    io::{self, Write},
     path::{Path, PathBuf},
 };
 
@@ -18,7 +18,7 @@ use serde::Serialize;
 use crate::{
     client::session::Session,
     failure::Failure,
-    output::{Output, Report, terminal::Filter},
+    output::{Output, Report, terminal::escape_json},
 };
 
 /// `dsictl journal`
@@ -26,7 +26,7 @@ use crate::{
 pub enum JournalCommand {
     /// List administrators' actions, including refused ones, oldest first
     ///
-    /// With --json, each line is an entry exactly as it is hashed, so that an exported copy can be verified.
+    /// With --json, each line is an entry as it is hashed, but with invisible characters escaped. `journal verify` checks an exported copy.
     #[command(
         after_help = "Examples:\n  dsictl journal ls\n  dsictl --json journal ls > journal.jsonl\n  dsictl --json journal ls --from 120 >> journal.jsonl"
     )]
@@ -112,13 +112,7 @@ impl Report for Shown {
 fn ls(arguments: &JournalLs, profile: &Path, output: &Output) -> Result<(), Failure> {
     read(&Session::open(profile)?, arguments.from, |line| {
         if output.is_json() {
-            // The journal's hash chain covers the entry's exact bytes, so redirected output gets them unchanged.
-            let mut bytes = Vec::new();
-            let _ = match io::stdout().is_terminal() {
-                true => writeln!(Filter::new(&mut bytes, true), "{line}"),
-                false => writeln!(bytes, "{line}"),
-            };
-            return output.raw(&bytes);
+            return output.raw(&escape_json(format!("{line}\n").as_bytes()));
         }
         let entry = serde_json::from_str(&line).map_err(|error| Failure::Protocol {
             detail: format!("invalid journal entry: {error}"),
@@ -174,7 +168,7 @@ fn verify(arguments: &JournalVerify, profile: &Path, output: &Output) -> Result<
     match &arguments.file {
         Some(file) => {
             let text = String::from_utf8_lossy(&files::read(file, MAX_JOURNAL)?).into_owned();
-            lines.extend(text.lines().map(str::to_owned));
+            lines.extend(text.lines().map(as_hashed));
         }
         None => {
             read(&Session::open(profile)?, 1, |line| {
@@ -207,6 +201,19 @@ fn verify(arguments: &JournalVerify, profile: &Path, output: &Output) -> Result<
         head,
         not_kept: (before > 0).then_some(before),
     })
+}
+
+/// Undoes the escaping of `journal ls`. A line that differs from its entry in any other way is returned as it is, so that
+/// the hash chain still detects each modification.
+fn as_hashed(line: &str) -> String {
+    if line.contains("\\u")
+        && let Ok(entry) = serde_json::from_str::<Entry>(line)
+        && let Ok(hashed) = serde_json::to_string(&entry)
+        && escape_json(hashed.as_bytes()) == line.as_bytes()
+    {
+        return hashed;
+    }
+    line.to_owned()
 }
 
 /// The last journal entry that this profile has verified.

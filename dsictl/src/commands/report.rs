@@ -28,7 +28,7 @@ use crate::{
     },
     commands::{shared::flows::parse_time, zone::QuarantineReport},
     failure::Failure,
-    output::{Output, Report},
+    output::{Output, Report, terminal::escape_json},
 };
 
 /// `dsictl report`
@@ -124,7 +124,7 @@ pub fn run(arguments: &ReportArguments, profile: &Path, output: &Output) -> Resu
         source: error.into(),
     })?;
     // It names every operator's zones, rules and paths.
-    files::write_private(&json, &text)?;
+    files::write_private(&json, &escape_json(&text))?;
     files::write_private(&html, html::page(&evidence).into_string().as_bytes())?;
     output.report(&Written {
         html,

@@ -15,6 +15,14 @@ pub fn is_filtered(c: char) -> bool {
     is_unprintable(c) && c != '\n' && c != '\t'
 }
 
+/// A JSON text with its unprintable characters as `\u` escapes.
+pub fn escape_json(json: &[u8]) -> Vec<u8> {
+    let mut escaped = Vec::with_capacity(json.len());
+    let written = Filter::new(&mut escaped, true).write_all(json);
+    written.expect("writing to a vector cannot fail");
+    escaped
+}
+
 /// A writer that replaces unprintable characters. Each write must consist of whole characters, as those of `write!` and
 /// `serde_json` do.
 pub struct Filter<W> {

@@ -40,11 +40,11 @@ fn labels_and_comments_are_shown_without_control_characters() {
         &["policy", "show"],
         &["policy", "history"],
         &["status"],
+        &["journal", "ls"],
     ] {
         assert_harmless(&world.dsictl(arguments).ends(0));
         assert_harmless(&world.dsictl(&[&["--json"], arguments].concat()).ends(0));
     }
-    assert_harmless(&world.dsictl(&["journal", "ls"]).ends(0));
 
     // Filtering loses nothing: text output keeps the printable characters, JSON has the original string, and the XML
     // keeps its bytes.
@@ -57,6 +57,23 @@ fn labels_and_comments_are_shown_without_control_characters() {
     assert_eq!(json["version_label"], HOSTILE);
     assert_eq!(json["comment"], "a\u{202e}b");
     assert_eq!(world.dsictl(&["policy", "show", "--xml"]).stdout, text);
+
+    // An exported journal verifies with or without the escapes, and with no other change.
+    let exported = world.dsictl(&["--json", "journal", "ls"]).stdout;
+    assert!(exported.contains(r#""comment":"a\u202eb""#), "{exported}");
+    let status = world.dsictl(&["--json", "status"]).json();
+    let head = status["journal"].as_str().unwrap();
+    for (comment_end, code) in [
+        (r"\u202eb", 0),
+        ("\u{202e}b", 0),
+        (r"\u202db", 1),
+        (r#"\u202eb","comment":"a\u202eb"#, 1),
+    ] {
+        let copy = exported.replace(r"\u202eb", comment_end);
+        let file = write(directory.path(), "journal.jsonl", &copy);
+        let verify = ["journal", "verify", &file, "--head", head];
+        world.dsictl(&verify).ends(code);
+    }
 }
 
 #[test]
