@@ -116,12 +116,13 @@ pub fn explain(arguments: &Explain, profile: &Path, output: &Output) -> Result<(
     output.report(&explain_denial(refusal, &policies.known))
 }
 
-/// Explains each denial on standard input as it arrives. Other lines are skipped, but input without any denial is an error.
+/// Explains each denial on standard input as it arrives. Other lines are skipped, and damaged denials are reported.
+/// Input without any denial is an error.
 fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Failure> {
     let mut last = EventError::Neither;
     let lines = Lines::of(input::stdin()?.lock()).filter_map(|line| {
-        let text = match line {
-            Ok((_, text)) => text,
+        let (number, text) = match line {
+            Ok(line) => line,
             Err(source) => {
                 let action = "reading standard input";
                 return Some(Err(Failure::System { action, source }));
@@ -134,6 +135,9 @@ fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Fai
         match refusal.and_then(|text| Denial::read(&text)) {
             Ok(refusal) => Some(Ok(refusal)),
             Err(fault) => {
+                if matches!(fault, EventError::Field(_) | EventError::Json(_)) {
+                    output.note(&format!("skipped line {number}: {fault}"));
+                }
                 last = fault;
                 None
             }

@@ -109,3 +109,22 @@ fn a_dash_is_standard_input_and_its_includes_are_in_the_current_directory() {
     let twice = piped(&main, &["policy", "diff", "-", "-"]).ends(2);
     assert!(twice.stderr.contains("standard input"), "{twice:?}");
 }
+
+#[test]
+fn explain_reads_each_line_and_reports_a_damaged_denial() {
+    let denial = "dsm: denied sscid=10 ssnid=1 tscid=10 tsnid=1 perm=send reason=no-permission hook=socket_sendmsg \
+                  pid=7 comm=shop rule=0 policy=0 class=socket id=1-0badcafe-";
+    let text = format!("\u{feff}{denial}1\rother\r{}\r{denial}2\r", &denial[..40]);
+    let directory = tempfile::tempdir().unwrap();
+    let file = write(directory.path(), "kernel.log", &text);
+    let run = piped(
+        &file,
+        &["explain", "--policy", &example("outside.xml"), "-"],
+    )
+    .ends(0);
+    for id in ["1-0badcafe-1", "1-0badcafe-2"] {
+        assert!(run.stdout.contains(id), "{run:?}");
+    }
+    assert!(run.stderr.contains("skipped line 3: "), "{run:?}");
+    assert!(!run.stderr.contains("line 2"), "{run:?}");
+}

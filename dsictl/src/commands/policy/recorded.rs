@@ -4,7 +4,7 @@
 
 use std::{
     fs::File,
-    io::{BufReader, Read},
+    io::Read,
     path::{Path, PathBuf},
 };
 
@@ -79,7 +79,7 @@ fn of_file(file: &Path, node: Option<&str>, take: &mut dyn FnMut(&Denial)) -> Re
         true => Box::new(input::stdin()?),
         false => Box::new(File::open(file).map_err(unreadable)?),
     };
-    for line in Lines::of(BufReader::new(input)) {
+    for line in Lines::of(input) {
         let (line, text) = line.map_err(unreadable)?;
         if text.as_ref().is_some_and(|text| text.trim().is_empty()) {
             continue;
