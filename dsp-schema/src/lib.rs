@@ -56,7 +56,7 @@ pub const LIMITS: &[(&str, usize)] = &[
         check::MAX_PORT_RANGES,
     ),
     (
-        "combinations of a network and a range of ports that large rules give a closed perimeter",
+        "combinations of a network and a range of ports that broad rules give `default` or a closed perimeter",
         check::MAX_OPENINGS,
     ),
     ("bytes of the compiled image", dsi_engine::image::MAX_LEN),

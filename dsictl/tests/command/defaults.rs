@@ -193,6 +193,14 @@ fn a_half_upgraded_cluster_takes_changes_with_the_former_defaults() {
     has_former_verdicts(&world, true);
     let refused = apply(&world, &unencrypted(), &["--accept-new-defaults"]).ends(1);
     shows(&refused.stderr, &["cannot enforce it: old"]);
+
+    let ports = String::from_iter((1..=65).map(|n| format!("{} ", 2 * n)));
+    let rule = format!("<allow from='db' to='web' tcp='{ports}'/></DSP>");
+    let refused = apply(&world, &POLICY.replace("</DSP>", &rule), &[]).ends(4);
+    shows(
+        &refused.stderr,
+        &["former-defaults", "more than 64 port ranges"],
+    );
 }
 
 #[test]

@@ -15,6 +15,7 @@ use super::partition::{Held, Parts, agree, survey};
 use super::paths::{ByPath, WORKLOAD_SOCKET};
 use super::processes::{conditions, describe_outcomes, jobs};
 use super::set::{Ranges, Set};
+use super::sets::SHORT_LIST;
 use super::space::{ADDRESS, Space};
 use super::{containers, programs, workloads};
 use crate::policy::ProcessFilter;
@@ -57,7 +58,7 @@ pub(crate) fn compare(before: &Compiled, after: &Compiled, found: &mut PolicyDif
             .map(PolicyChange::Setting),
     );
     found.extend(changes.into_iter().map(PolicyChange::Decision));
-    found.incomplete |= comparison.incomplete.get();
+    found.incomplete |= comparison.is_incomplete();
 }
 
 /// Adds the differences between the SCTP associations that rules with `sctp` cover.
@@ -70,7 +71,7 @@ pub(crate) fn compare_associations(
         let mut comparison = Comparison::new(before, after);
         let changes = comparison.family(Family::Association);
         found.extend(changes.into_iter().map(PolicyChange::Association));
-        found.incomplete |= comparison.incomplete.get();
+        found.incomplete |= comparison.is_incomplete();
     }
 }
 
@@ -166,6 +167,8 @@ struct Comparison<'p> {
     room: usize,
     /// How many more claims may be visited.
     steps: Cell<usize>,
+    /// How many more ranges of long lists of addresses may be visited; `None` once some were left out.
+    addresses: Cell<Option<usize>>,
     incomplete: Cell<bool>,
     /// Where the family that is being compared can differ.
     extent: Extent,
@@ -183,6 +186,7 @@ impl<'p> Comparison<'p> {
             }),
             room: CHANGES + CHANGES_PER_RULE * rules,
             steps: Cell::new(STEPS + STEPS_PER_RULE * rules),
+            addresses: Cell::new(Some(STEPS)),
             incomplete: Cell::new(false),
             extent: Extent::unbounded(),
         }
@@ -190,24 +194,32 @@ impl<'p> Comparison<'p> {
 
     /// Counts these claims against the comparison's work limit. Returns false if the comparison has to stop.
     fn visit(&self, claims: &[Held<'_>]) -> bool {
-        self.spend(claims.len())
-    }
-
-    /// The same for the ranges of addresses that the claims have within a box, before it is cut along them.
-    fn visit_addresses(&self, claims: &[Held<'_>], dimension: usize, within: &Space) -> bool {
-        let sides = claims
-            .iter()
-            .filter_map(|(_, claim)| claim.sides[ADDRESS].as_ref());
-        let ranges = sides.map(|side| side.intersection(within.addresses()).ranges().len());
-        dimension != ADDRESS || self.spend(ranges.sum())
-    }
-
-    fn spend(&self, count: usize) -> bool {
-        match self.steps.get().checked_sub(count) {
+        match self.steps.get().checked_sub(claims.len()) {
             Some(steps) => self.steps.set(steps),
             None => self.incomplete.set(true),
         }
         !self.incomplete.get()
+    }
+
+    /// Counts the ranges of addresses that the claims have within a box, before it is cut along them. Returns false if they are
+    /// too many. They have a limit of their own, so that a long list hides no change that does not depend on it.
+    fn visit_addresses(&self, claims: &[Held<'_>], dimension: usize, within: &Space) -> bool {
+        if dimension != ADDRESS {
+            return true;
+        }
+        let sides = claims
+            .iter()
+            .filter_map(|(_, claim)| claim.sides[ADDRESS].as_ref());
+        let long = sides.filter(|side| side.ranges().len() > SHORT_LIST);
+        let mut counts = long.map(|side| side.intersection(within.addresses()).ranges().len());
+        counts.all(|count| {
+            self.addresses.update(|left| left?.checked_sub(count));
+            self.addresses.get().is_some()
+        })
+    }
+
+    fn is_incomplete(&self) -> bool {
+        self.incomplete.get() || self.addresses.get().is_none()
     }
 
     /// The changes in one family of decisions, such as the socket permissions, by source and target zone.

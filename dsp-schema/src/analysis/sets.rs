@@ -8,8 +8,8 @@ use crate::policy::{NamedSet, Network, PortRange};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// A set with at most so many ranges is named wherever it occurs.
-const SHORT_LIST: usize = 64;
+/// A set with at most so many ranges costs little, and is named wherever it occurs.
+pub(super) const SHORT_LIST: usize = 64;
 
 /// The addresses of some networks.
 pub(super) fn addresses_of(networks: &[Network]) -> Set {

@@ -9,6 +9,7 @@ mod delegation;
 pub(crate) mod files;
 mod hazards;
 pub(crate) mod hosts;
+mod lists;
 mod nodes;
 mod policy;
 pub(crate) mod protocols;

@@ -3,7 +3,7 @@
 
 use super::conflicts::contradictions;
 use super::consent::Sides;
-use super::size::{Size, crowded, oversized_perimeter};
+use super::size::{Size, crowded, oversized_filter};
 use super::{accounts, containers, delegation, files, hosts, nodes, protocols, workloads};
 use crate::diagnostics::Collector;
 use crate::policy::{Policy, Rule};
@@ -28,7 +28,7 @@ pub(crate) fn expanded(policy: &Policy, suspects: &[&Rule], faults: &mut Collect
     // The limit on port ranges is checked first, because it also bounds the work of matching the grants of two parts.
     let excess = crowded(policy, suspects)
         .or_else(|| nodes::crowded(policy, suspects))
-        .or_else(|| oversized_perimeter(policy));
+        .or_else(|| oversized_filter(policy));
     if let Some(fault) = excess {
         return faults.push(fault);
     }

@@ -14,7 +14,7 @@ use dsi_engine::{NetworkPermission, ScId};
 
 /// The most ranges of ports of one source and target. A hash bucket has room for several such pairs.
 pub(crate) const MAX_PORT_RANGES: usize = MAX_PORT_BUCKET_LEN as usize / 4;
-/// The most combinations of a network and a range of ports that broad rules may give a perimeter, which lists each.
+/// The most combinations of a network and a range of ports that broad rules may give a node's packet filter.
 pub(crate) const MAX_OPENINGS: usize = 1_000_000;
 /// The most bytes that are expanded. Repeated permissions are dropped afterwards, so such a policy may still fit.
 const MOST_EXPANDED: u128 = 2 * MAX_LEN as u128;
@@ -58,18 +58,24 @@ fn fullest(policy: &Policy, placed: Merged<Placed>) -> Option<Report> {
     Some(problem.at(rule.span.clone()))
 }
 
-/// The error for the first broad rule that gives a closed perimeter more networks than a packet filter should hold.
-pub(super) fn oversized_perimeter(policy: &Policy) -> Option<Report> {
+/// The error for the first broad rule that gives a packet filter too many networks. The boot guard lists the rules of `default`,
+/// and a closed perimeter the grants of all zones.
+pub(super) fn oversized_filter(policy: &Policy) -> Option<Report> {
     let mut count = 0;
-    let mut rules = policy.rules.iter().take_while(|_| policy.perimeter);
-    let rule = rules.find(|rule| {
+    let rule = policy.rules.iter().find(|rule| {
         if rule.body.is_broad() {
             rule.body.pieces(|piece| {
                 let Permissions { grant, deny } = piece.permissions;
                 let ends = &piece.ends;
                 let is_of_default =
                     ends.source.contains(ScId::DEFAULT) || ends.target.contains(ScId::DEFAULT);
-                let bits = if is_of_default { grant | deny } else { grant };
+                let bits = if is_of_default {
+                    grant | deny
+                } else if policy.perimeter {
+                    grant
+                } else {
+                    0
+                };
                 let answers = NetworkPermission::Receive.bit() | ASSOCIATE;
                 if bits != 0 && (ends.source.is_outside() || bits & answers != 0) {
                     count += piece.networks().len();
@@ -79,7 +85,7 @@ pub(super) fn oversized_perimeter(policy: &Policy) -> Option<Report> {
         count > MAX_OPENINGS
     })?;
     let message = format!(
-        "with this rule, the perimeter has {count} combinations of a network and a range of ports, and the limit is {MAX_OPENINGS}"
+        "with this rule, a node's packet filter has {count} combinations of a network and a range of ports, and the limit is {MAX_OPENINGS}"
     );
     let help = "merge ports into ranges like 8000-8099, or addresses into networks";
     Some(Problem::new("too-many-entries", message, help).at(rule.span.clone()))

@@ -56,6 +56,7 @@ fn all_warnings(
     unused_sets(&policy.sets, &mut found);
     unenforced(policy, &mut found);
     idle(policy, &mut found);
+    super::lists::private_networks(policy, &mut found);
     super::protocols::warnings(policy, &sides, &mut found);
     super::hosts::warnings(policy, &mut found);
     super::nodes::node_ports(policy, &mut found);

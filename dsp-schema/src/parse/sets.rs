@@ -106,7 +106,10 @@ impl Reader<'_> {
         let name = self.required_attribute(node, "name");
         let name = name.and_then(|name| self.name(name));
         let (mut members, mut nested) = (Vec::new(), Vec::new());
-        if let Some(list) = self.list(node) {
+        if let Some(list) = self
+            .list(node)
+            .filter(|list| self.has_no_comment::<T>(list))
+        {
             self.items(T::ELEMENT, &list, |reader, item| {
                 match is_name(&item.text) {
                     true => nested.push(item.clone()),
@@ -139,6 +142,20 @@ impl Reader<'_> {
             members,
             nested,
         })
+    }
+
+    /// Reports the first comment in a pasted list of addresses. Each of its words would cause a misleading error.
+    fn has_no_comment<T: Member>(&mut self, list: &Value) -> bool {
+        let mut words = self
+            .words(list)
+            .take_while(|_| T::ELEMENT == Network::ELEMENT);
+        let Some((_, span)) = words.find(|(word, _)| word.contains(['#', ';'])) else {
+            return true;
+        };
+        let message = "a list of addresses cannot have comments with # or ;";
+        let help = "keep only the addresses, as with: sed 's/[#;].*//' LIST | awk '{print $1}'";
+        self.fault(Problem::new("bad-address", message, help), span);
+        false
     }
 
     /// The members of a set and of all sets in it. `nested` has the names in each set of the current file.

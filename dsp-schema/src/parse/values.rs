@@ -4,7 +4,7 @@
 
 use super::elements::Value;
 use super::reader::Reader;
-use crate::diagnostics::{Id, MAX_ERRORS, Problem, nearest, shown};
+use crate::diagnostics::{Id, MAX_ERRORS, Problem, Source, nearest, shown};
 use crate::language::{MAX_NAME, UNSELECTED};
 use crate::policy::Permissions;
 use crate::policy::{Nodes, Zones};
@@ -35,6 +35,33 @@ pub(super) enum Numeral {
     Malformed,
     TooLarge,
     Number(u64),
+}
+
+impl<'s> Reader<'s> {
+    /// The words of a value, each with its location. The source may have CRLF and comments between them. From the first word
+    /// that it spells differently, as with a character reference, the location is that of the whole value.
+    pub(super) fn words<'v>(
+        &self,
+        value: &'v Value,
+    ) -> impl Iterator<Item = (&'v str, Range<usize>)> + use<'v, 's> {
+        let source: &'s Source = self.source;
+        let mut rest = source.text().get(value.span.clone()).unwrap_or_default();
+        let words = value
+            .text
+            .split(is_separator)
+            .filter(|word| !word.is_empty());
+        words.map(move |word| match rest.split_once(word) {
+            Some((_, after)) => {
+                rest = after;
+                let end = value.span.end - after.len();
+                (word, end - word.len()..end)
+            }
+            None => {
+                rest = "";
+                (word, value.span.clone())
+            }
+        })
+    }
 }
 
 impl Reader<'_> {
@@ -81,28 +108,6 @@ impl Reader<'_> {
             }
         }
         bits
-    }
-
-    /// The words of a value. Each has its own location, unless the source spells the value differently, as with
-    /// character references.
-    pub(super) fn words<'v>(
-        &self,
-        value: &'v Value,
-    ) -> impl Iterator<Item = (&'v str, Range<usize>)> + use<'v> {
-        let literal = self.source.text().get(value.span.clone()) == Some(value.text.as_str());
-        let words = value
-            .text
-            .split(is_separator)
-            .filter(|word| !word.is_empty());
-        words.map(move |word| {
-            let at = word.as_ptr() as usize - value.text.as_ptr() as usize;
-            let span = if literal {
-                value.span.start + at..value.span.start + at + word.len()
-            } else {
-                value.span.clone()
-            };
-            (word, span)
-        })
     }
 
     /// The one zone that an element names.

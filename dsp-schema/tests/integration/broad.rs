@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Rules with many combinations, which the image stores as sets. They must decide as their expansions do.
 
-use crate::support::documents::{INPUT, NAME, decide_alike, document, errors, read, verdict};
+use crate::support::documents::{
+    INPUT, NAME, decide_alike, document, errors, read, verdict, warnings,
+};
 use crate::support::generate::scaled;
 use dsi_engine::image::{Image, MAX_LEN};
 use dsi_engine::outside::{Address, Remote};
@@ -413,7 +415,7 @@ fn each_limit_of_the_image_names_a_line() {
 }
 
 #[test]
-fn a_perimeter_limits_the_lists_that_it_would_hold() {
+fn a_packet_filter_limits_the_lists_that_it_would_hold() {
     let ports = String::from_iter((1..=101).map(|n| format!("{} ", 2 * n)));
     let with = |attributes, ends| {
         errors(document(
@@ -427,6 +429,10 @@ fn a_perimeter_limits_the_lists_that_it_would_hold() {
     );
     assert_eq!(with(" perimeter='closed'", "from='a' to='blocked'"), "");
     assert_eq!(with("", "from='blocked' to='a'"), "");
+    assert_eq!(
+        with("", "from='blocked' to='default'"),
+        "too-many-entries@10003"
+    );
 }
 
 #[test]
@@ -516,4 +522,58 @@ fn a_host_name_in_place_of_a_zone_suggests_names() {
     );
     let message = refusal("<zone name='shop.app' ScID='40'/><allow from='a' to='shopp.app'/>");
     assert!(message.contains("did you mean shop.app?"), "{message}");
+}
+
+#[test]
+fn a_pasted_list_gets_one_error_at_its_place() {
+    let with = |lines: &str| {
+        let rules = format!("<addresses name='drop'>{lines}</addresses><deny from='a' to='drop'/>");
+        errors(document("", &rules))
+    };
+    assert_eq!(
+        with("\r\n192.0.2.0/24\r\n<!-- more -->\r\n198.51.100.0/24\r\n"),
+        ""
+    );
+    assert_eq!(
+        with("\r\n192.0.2.0/24\r\n<!-- more -->\r\n198.51.100.1/24\r\n"),
+        "host-bits@5"
+    );
+    assert_eq!(
+        with("\n192.0.2.0/24 ; SBL1\n198.51.100.0/24 ; SBL2\n"),
+        "bad-address@3"
+    );
+    assert_eq!(
+        with("# Some list\n# of today\n192.0.2.0/24\n"),
+        "bad-address@2"
+    );
+}
+
+#[test]
+fn a_long_deny_list_with_a_private_network_causes_a_warning() {
+    let with = |count, to| {
+        let rules = format!("<deny from='a' to='{to}'/>{}", block_list(count));
+        warnings(document("", &rules))
+    };
+    assert_eq!(with(200, "blocked 10.0.0.0/8"), "private-in-list@2");
+    assert_eq!(with(200, "blocked"), "");
+    assert_eq!(with(2, "blocked 10.0.0.0/8"), "");
+}
+
+#[test]
+fn listing_the_zones_whose_nodes_matter_is_bounded() {
+    let told_apart = |count: u32| {
+        let rules =
+            (0..count).map(|n| format!("<allow from='{}' to='100-4099' to_nodes='5'/>", 5000 + n));
+        let contexts = "<contexts><context ScID='100-9999' name='many'/></contexts>";
+        let policy = Compiled::of(read(document(
+            "",
+            &format!("{contexts}{}", String::from_iter(rules)),
+        )))
+        .unwrap();
+        policy
+            .policy()
+            .zones_told_apart_by_node(&mut [ScId::KERNEL; 4096])
+    };
+    assert_eq!(told_apart(3), Some(4000));
+    assert_eq!(told_apart(2100), None);
 }

@@ -114,6 +114,11 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
             }
         }
         let defaults = transition.defaults(is_accepted);
+        let changes_defaults = is_former && defaults == Defaults::Safe;
+        // The former defaults have lower limits, so the warning also explains why a valid policy is refused.
+        if !changes_defaults && let Some(warning) = transition.warning() {
+            output.warn(warning);
+        }
         let reparsed = (parsed.document.defaults != defaults)
             .then(|| Content::new(file, source.clone(), defaults))
             .transpose()?;
@@ -123,14 +128,11 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
         let canary_deadline = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
         let within = arguments.confirmation.confirm_within.or(canary_deadline);
         let asked = content.analysed()?;
-        let changes_defaults = is_former && defaults == Defaults::Safe;
         if changes_defaults {
             if status.defaults.is_none() {
                 return Err(Failure::ServerWithFormerDefaults);
             }
             output.line(&NewDefaults::of(content, &asked, &status))?;
-        } else if let Some(warning) = transition.warning() {
-            output.warn(warning);
         }
         let (force, rolls_back) = (arguments.force, within.is_some());
         let asked = (&asked, status.policy_version);

@@ -50,7 +50,7 @@ impl<'a> Policy<'a> {
     }
 
     /// Writes the zones whose node matters to a permission between two zones into `room`, sorted, and returns their number.
-    /// `None` if they do not fit. Looks at all entries.
+    /// `None` if they do not fit, or take too long to list. Looks at all entries.
     pub fn zones_told_apart_by_node(&self, room: &mut [ScId]) -> Option<usize> {
         let networks = self.entries(&self.meta.networks).map(|it: NetworkEntry| {
             let tuple = Tuple {
@@ -64,7 +64,10 @@ impl<'a> Policy<'a> {
         let ports = self.entries(&self.meta.ports);
         let all = networks.chain(ports.map(|it: PortEntry| (it.tuple(), it.rule)));
         let mut len = 0_usize;
+        // Enough for both ends of every entry of a table. Broad entries can name the same zones far more often.
+        let mut steps = 1_u32 << 23;
         let mut add = |zone: ScId| {
+            steps = steps.checked_sub(1)?;
             if let Err(at) = room.get(..len)?.binary_search(&zone) {
                 let mut moved = zone;
                 for slot in room.get_mut(at..=len)? {
