@@ -137,7 +137,11 @@ fn broadened(mut policy: Policy, random: &mut Rng) -> Policy {
     for rule in &mut policy.rules {
         match &mut rule.body {
             Body::Access(access) => access.is_broad = random.u8(..4) != 0,
-            Body::Permission(permission) => permission.is_broad = true,
+            // A rule from outside to outside has no lists.
+            Body::Permission(permission) => {
+                let ends = [&permission.ends.source, &permission.ends.target];
+                permission.is_broad = ends.iter().any(|end| !end.contains(ScId::OUTSIDE));
+            }
             _ => {}
         }
     }
@@ -265,8 +269,13 @@ fn a_comparison_finds_the_same_changes_in_broad_rules() {
         without_last.rules.pop();
         let differs = |before: Policy, after: Policy| {
             let [before, after] = [before, after].map(|model| Compiled::of(model).unwrap());
+            let permits = |policy| {
+                decisions(policy)
+                    .into_iter()
+                    .map(|decision| decision.permit)
+            };
             (
-                decisions(&before) != decisions(&after),
+                permits(&before).ne(permits(&after)),
                 !decide_alike(&before, &after),
             )
         };
