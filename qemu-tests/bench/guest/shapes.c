@@ -183,6 +183,11 @@ static void on_stream(const char *name, const char *opening, int family, int byt
 	close(listener);
 }
 
+static void socket_close(void)
+{
+	close(must(socket(AF_INET, SOCK_STREAM, 0)));
+}
+
 static void stub_query(void)
 {
 	client = connected(SOCK_DGRAM, &server_address);
@@ -291,6 +296,9 @@ void measure_shapes(void)
 	with_peers("udp_4k_peers", 4096);
 	with_peers("udp_100k_peers", 100000);
 	close(server);
+
+	// The kernel frees sockets at timer ticks, so a batch spans several.
+	measure("socket_close", 4000, 1, socket_close);
 }
 
 void measure_sctp(void)

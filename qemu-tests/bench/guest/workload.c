@@ -9,6 +9,8 @@
 //        workload sctp               the operations over SCTP, which "measure" leaves out
 //        workload udp_outside        only a UDP round trip between the namespaces OUTSIDE; nat_udp_outside is the same
 //        workload host               flows to a server between the same namespaces; beside_host: the same on loopback
+//        workload new_outside PREFIX SERVER   new flows between the same namespaces, as PREFIXtcp_crc and PREFIXudp_stub
+//        workload reach_outside FROM TO   exit 0 if a datagram passes between these addresses of theirs; 3 if it is denied
 //        workload pods               long batches of three operations between the devices "near" and "far"
 //        workload reach PORT FROM USER   exit 0 if a datagram to 127.0.0.1:PORT, sent by this user from this local
 //                                    address, comes back; 3 if nothing arrives, or it may not be sent
@@ -45,6 +47,7 @@
 #include <net/if.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdint.h>
@@ -597,11 +600,17 @@ static void measure_paths(const char *path)
 	measure_path("masq_", "10.9.0.2", 200);
 }
 
-static void measure_outside(const char *name)
+// Clients and servers are now in the namespaces OUTSIDE, the servers at this address.
+static void go_outside(const char *server)
 {
-	way.far = inet_network("192.0.2.2");
+	way.far = inet_network(server);
 	way.near_net = must(open(OUTSIDE "1", O_RDONLY));
 	way.far_net = must(open(OUTSIDE "2", O_RDONLY));
+}
+
+static void measure_outside(const char *name)
+{
+	go_outside("192.0.2.2");
 	b = far_socket(SOCK_DGRAM, PORT_B);
 	addr_b = far_address(PORT_B);
 	a = must(socket(AF_INET, SOCK_DGRAM, 0));
@@ -626,14 +635,39 @@ static void udp_from_new_socket(void)
 // Flows to a server outside, which a rule allows by its address or by its name.
 static void measure_host(void)
 {
-	way.far = inet_network("192.0.2.2");
-	way.near_net = must(open(OUTSIDE "1", O_RDONLY));
-	way.far_net = must(open(OUTSIDE "2", O_RDONLY));
+	go_outside("192.0.2.2");
 	measure_path("host_", "192.0.2.2", 200);
 	b = far_socket(SOCK_DGRAM, PORT_B);
 	measure("udp_stub", 200, 1, udp_from_new_socket);
 	a = must(socket(AF_INET, SOCK_DGRAM, 0));
 	measure("udp_unconn", 200, 1, udp_to_host);
+}
+
+// Each batch spans several timer ticks, at which the kernel frees sockets.
+static void measure_new_outside(const char *prefix, const char *server)
+{
+	go_outside(server);
+	way.prefix = prefix;
+	tcp_connect(way.far);
+	close(a);
+	close(b);
+	measure("tcp_crc", 200, 1, tcp_open_close);
+	b = far_socket(SOCK_DGRAM, PORT_B);
+	addr_b = far_address(PORT_B);
+	measure("udp_stub", 400, 1, udp_from_new_socket);
+}
+
+static int reach_outside(const char *from, const char *to)
+{
+	struct pollfd server = { .events = POLLIN };
+
+	go_outside(to);
+	server.fd = far_socket(SOCK_DGRAM, PORT_B);
+	addr_b = far_address(PORT_B);
+	a = bound_at(SOCK_DGRAM, address(inet_network(from), 0));
+	if (sendto(a, buffer, PAYLOAD, 0, (struct sockaddr *)&addr_b, sizeof(addr_b)) < 0 && errno != EACCES)
+		die("sendto");
+	return must(poll(&server, 1, 2000)) ? 0 : 3;
 }
 
 static void measure_network(void)
@@ -776,6 +810,12 @@ int main(int argc, char **argv)
 		measure_path("beside_", "127.0.0.1", 200);
 		return 0;
 	}
+	if (argc == 4 && strcmp(argv[1], "new_outside") == 0) {
+		measure_new_outside(argv[2], argv[3]);
+		return 0;
+	}
+	if (argc == 4 && strcmp(argv[1], "reach_outside") == 0)
+		return reach_outside(argv[2], argv[3]);
 	if (argc == 2 && strcmp(argv[1], "pods") == 0) {
 		measure_pods();
 		return 0;
@@ -803,6 +843,6 @@ int main(int argc, char **argv)
 		hold_unused(atoi(argv[2]));
 	if (argc == 3 && strcmp(argv[1], "hold_processes") == 0)
 		hold_processes(atoi(argv[2]));
-	fprintf(stderr, "usage: workload measure | sctp | udp_outside | host | beside_host | pods | turns | stress NAME | files | accounts | paced_opens | open FILE ACCESS | echo PORT | serve KIND | hold N | hold_udp N | hold_unused N | hold_processes N | reach PORT FROM USER\n");
+	fprintf(stderr, "usage: workload measure | sctp | udp_outside | host | beside_host | new_outside PREFIX SERVER | reach_outside FROM TO | pods | turns | stress NAME | files | accounts | paced_opens | open FILE ACCESS | echo PORT | serve KIND | hold N | hold_udp N | hold_unused N | hold_processes N | reach PORT FROM USER\n");
 	return 2;
 }

@@ -26,12 +26,11 @@ use shared_writes::Report;
 
 const USAGE: &str = "usage: dsi-bench --kernel VMLINUZ --module DSM.KO --init PROGRAM --workload PROGRAM \
 [--peers DIRECTORY] --out DIRECTORY --release RELEASE --revision REVISION \
-[--config bare,ports,permissive,hooks,dsm,nft_map,bpf_lsm,cipso,nat,wireguard,names,scale,memory,pods,files,mounts,nginx,accounts] \
+[--config bare,ports,permissive,hooks,dsm,nft_map,bpf_lsm,cipso,nat,wireguard,names,networks,scale,memory,pods,files,mounts,nginx,accounts] \
 [--only OPERATION,... | --profile OPERATION,...] [--mode shared-writes|programs] [--plugin SHARED-OBJECT --marks BEGIN,END]";
 
 /// What is measured where nothing is asked for.
-const EVERYTHING: &str =
-    "bare,ports,permissive,hooks,dsm,nft_map,bpf_lsm,cipso,nat,wireguard,names,scale,memory";
+const EVERYTHING: &str = "bare,ports,permissive,hooks,dsm,nft_map,bpf_lsm,cipso,nat,wireguard,names,networks,scale,memory";
 
 /// With `--only` or `--profile`, those of these that measure one of the operations.
 const FOR_SELECTION: &str = "bare,ports,bare_nat,dsm_nat,bare_wg,dsm_wg,encrypted";

@@ -48,6 +48,10 @@ pub enum Config {
     Address,
     /// The same by its name, which has so many addresses.
     Names(u32),
+    /// New flows with a peer outside, without the module.
+    BareOutside,
+    /// The same under the policy of [`Config::Ports`], which also denies so many other networks to 500 zones.
+    Networks(u32),
     /// Long-lived flows between two namespaces, without the module.
     BarePods,
     /// The same between two of a cluster's 25,000 pods, under the policy of [`Config::Ports`].
@@ -135,6 +139,24 @@ pub const NAMES: Group = Group {
     ],
 };
 
+/// Beside a block list.
+pub const NETWORKS: Group = Group {
+    configs: &[
+        Config::BareOutside,
+        Config::Networks(0),
+        Config::Networks(100_000),
+    ],
+    operations: &[
+        ("outside_tcp_crc", "peer outside: TCP open and close"),
+        ("outside_udp_stub", "peer outside: query from a new socket"),
+        ("neighbour_tcp_crc", "list's neighbour: TCP open and close"),
+        (
+            "neighbour_udp_stub",
+            "list's neighbour: query from a new socket",
+        ),
+    ],
+};
+
 /// Between pods.
 pub const PODS: Group = Group {
     configs: &[Config::BarePods, Config::IdlePods, Config::StartingPods],
@@ -197,7 +219,9 @@ pub const ACCOUNTS: Group = Group {
 };
 
 /// All groups, in the order of the tables.
-pub const GROUPS: [Group; 8] = [NAT, WIREGUARD, NAMES, PODS, FILES, MOUNTS, NGINX, ACCOUNTS];
+pub const GROUPS: [Group; 9] = [
+    NAT, WIREGUARD, NAMES, NETWORKS, PODS, FILES, MOUNTS, NGINX, ACCOUNTS,
+];
 
 /// The operations of all groups.
 pub fn group_operations() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -317,6 +341,8 @@ impl Config {
             Self::BareWireGuard => "bare_wg".into(),
             Self::Address => "address".into(),
             Self::Names(n) => format!("names_{n}"),
+            Self::BareOutside => "bare_outside".into(),
+            Self::Networks(n) => format!("networks_{n}"),
             Self::BarePods => "bare_pods".into(),
             Self::IdlePods => "idle_pods".into(),
             Self::StartingPods => "starting_pods".into(),
@@ -354,6 +380,12 @@ impl Config {
             Self::BareWireGuard => "dsi_bench=bare dsi_bench_path=wireguard".into(),
             Self::Address => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_mode=host".into(),
             Self::Names(n) => format!("{} dsi_bench_names={n}", Self::Address.order()),
+            Self::BareOutside => "dsi_bench=bare dsi_bench_mode=networks".into(),
+            Self::Networks(n) => {
+                format!(
+                    "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_mode=networks dsi_bench_networks={n}"
+                )
+            }
             Self::BarePods => "dsi_bench=bare dsi_bench_mode=pods".into(),
             Self::IdlePods => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_mode=pods".into(),
             Self::StartingPods => Self::IdlePods.order() + " dsi_bench_starts=1",
@@ -391,7 +423,7 @@ impl Config {
 }
 
 /// The configurations of a name: one, with `scale` all of [`SCALES`], with `memory` also the one without the module,
-/// with `nat`, `wireguard`, `names`, `pods`, `files`, `mounts`, `nginx` or `accounts` that group.
+/// with `nat`, `wireguard`, `names`, `networks`, `pods`, `files`, `mounts`, `nginx` or `accounts` that group.
 pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
     let scales = || SCALES.into_iter().flatten().copied();
     match text {
@@ -400,6 +432,7 @@ pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
         "nat" => return Ok(NAT.configs.to_vec()),
         "wireguard" => return Ok(WIREGUARD.configs.to_vec()),
         "names" => return Ok(NAMES.configs.to_vec()),
+        "networks" => return Ok(NETWORKS.configs.to_vec()),
         "pods" => return Ok(PODS.configs.to_vec()),
         "files" => return Ok(FILES.configs.to_vec()),
         "mounts" => return Ok(MOUNTS.configs.to_vec()),
@@ -414,7 +447,7 @@ pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
         let names: Vec<_> = all().map(Config::name).collect();
         let names = names.join(", ");
         Fault::Usage(format!(
-            "configuration '{text}' is none of {names}, nat, wireguard, names, pods, files, mounts, nginx, accounts, scale, memory"
+            "configuration '{text}' is none of {names}, nat, wireguard, names, networks, pods, files, mounts, nginx, accounts, scale, memory"
         ))
     })
 }
@@ -488,7 +521,8 @@ pub const VETH_OPERATIONS: [(&str, &str); 8] = [
 ];
 
 /// Further shapes on loopback, which are measured in [`Config::ALL`].
-pub const SHAPES: [(&str, &str); 16] = [
+pub const SHAPES: [(&str, &str); 17] = [
+    ("socket_close", "TCP socket, close"),
     ("udp_400", "UDP round trip, 400 bytes"),
     ("udp_1200", "UDP round trip, 1,200 bytes"),
     ("udp_mmsg", "sendmmsg and recvmmsg, a datagram"),

@@ -218,7 +218,7 @@ impl Full {
         risen.expect_none(&["socket-lost"])?;
         // The row with a peer outside has a proof of its own.
         let has_flows = |name: &str| {
-            !["exec", "fork", "unix", "outside"]
+            !["exec", "fork", "socket", "unix", "outside"]
                 .iter()
                 .any(|it| name.contains(it))
         };

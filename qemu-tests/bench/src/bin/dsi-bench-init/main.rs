@@ -18,6 +18,7 @@ use rustix::system::{RebootCommand, finit_module, reboot};
 use twin::Failure;
 
 mod accounts;
+mod block_list;
 mod clients;
 mod counters;
 mod files;
@@ -144,6 +145,7 @@ fn run(answer: &mut File) -> Result<(), Failure> {
         (Some("shared-writes"), Some(full)) => return shared_writes::run(answer, full),
         (Some("accounts"), full) => accounts::run(answer, full.is_some())?,
         (Some("host"), Some(full)) => host::run(answer, full)?,
+        (Some("networks"), full) => block_list::run(answer, full.as_mut())?,
         (Some("pods"), Some(full)) => pods::run(answer, full)?,
         (Some("pods"), None) => run_workload(answer, "pods")?,
         (Some("programs"), full) => return programs::run(answer, full.as_mut(), &programs::LOADS),

@@ -6,7 +6,7 @@ use dsp_schema::{CompileInput, Policy, Zones};
 
 use crate::full::{CLUSTER, OURS, PORT, SERVERS, THEIRS};
 use crate::twin::Failure;
-use crate::{accounts, files, host, is_set, sctp};
+use crate::{accounts, block_list, files, host, is_set, sctp};
 
 /// The policy's name in error messages.
 const NAME: &str = "dsi-bench";
@@ -77,7 +77,7 @@ fn document(bystanders: u32) -> Result<String, Failure> {
         return Ok(accounts::POLICY.to_owned());
     }
     let body = match is_set("dsi_bench_ports") {
-        true => short_form(bystanders),
+        true => short_form(bystanders, block_list::len()?),
         false => long_form(bystanders)?,
     };
     let mode = if is_permissive() {
@@ -100,13 +100,21 @@ fn document(bystanders: u32) -> Result<String, Failure> {
 /// Zones, and `<allow>` rules with ports.
 ///
 /// Most operations have both ends in one process. A `<zone>` may talk to itself without a rule, so there the workload's
-/// zone is a `<context>`, and the rule with ports decides.
-fn short_form(bystanders: u32) -> String {
+/// zone is a `<context>`, and the rule with ports decides. So many `denied` networks are closed in both directions to a
+/// group of zones that includes the workload's.
+fn short_form(bystanders: u32, denied: u32) -> String {
     let zone = |scid: &str| format!(r#"<zone ScID="{scid}" name="zone-{scid}"/>"#);
+    let group = match denied {
+        0 => String::new(),
+        _ => format!(
+            r#"<group name="guarded">{OURS} {BYSTANDER}-{}</group>"#,
+            BYSTANDER + block_list::ZONES - 2
+        ),
+    };
     let mut text = match std::env::var("dsi_bench_mode").as_deref() {
         Ok("programs") => format!("<rules>{}</rules>{}", entry(), zone(OURS)),
         _ => format!(
-            "<contexts>{}</contexts><rules>{}{}</rules>",
+            "<contexts>{}{group}</contexts><rules>{}{}</rules>",
             context(OURS),
             entry(),
             own_sockets(OURS)
@@ -119,6 +127,14 @@ fn short_form(bystanders: u32) -> String {
     for scid in BYSTANDER..BYSTANDER + bystanders {
         text += &format!(r#"<allow from="{scid}" to="{}" tcp="{scid}"/>"#, scid + 1);
     }
+    if denied > 0 {
+        text += &format!(
+            r#"<addresses name="listed">{}</addresses>
+               <deny from="listed" to="guarded"/>
+               <deny from="guarded" to="listed"/>"#,
+            block_list::networks(denied)
+        );
+    }
     if is_permissive() {
         return text;
     }
@@ -128,6 +144,7 @@ fn short_form(bystanders: u32) -> String {
     }
     let (servers, ports) = match std::env::var("dsi_bench_mode").as_deref() {
         Ok("host") => (host::servers(), r#"udp="4002" tcp="4003""#),
+        Ok("networks") => (r#"to="outside""#.to_owned(), r#"udp="4002" tcp="4003""#),
         _ => (r#"to="outside""#.to_owned(), r#"udp="4002""#),
     };
     text + &format!(
