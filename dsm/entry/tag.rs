@@ -4,10 +4,9 @@
 
 use super::define::entries;
 use super::packet::of_packet;
-use crate::engine::packet::TCP;
 use crate::engine::tag::{Tag, Traits};
 use crate::engine::ScId;
-use crate::hooks::packets::{admit, labels, tag};
+use crate::hooks::packets::{labels, tag};
 use crate::sys::bindings;
 use crate::sys::packet::Route;
 use core::slice;
@@ -60,27 +59,25 @@ entries! {
     fn dsm_tagged_datagram4(sk: *const bindings::sock, headers: *const u8, scid: u32, skb: *const bindings::sk_buff) -> bool {
         // SAFETY: called by the receive hook, with its packet.
         let ((sock, held), headers, route) = unsafe { (of_packet(sk), &*headers.cast(), Route::of(skb)) };
-        tag::accept_datagram::<true, 28, 48>(sock, (headers, ScId(scid)), route, &held).is_some()
+        tag::accept_datagram::<true, 28>(sock, (headers, ScId(scid)), route, &held).is_some()
     }
 
     fn dsm_tagged_datagram6(sk: *const bindings::sock, headers: *const u8, scid: u32, skb: *const bindings::sk_buff) -> bool {
         // SAFETY: as above.
         let ((sock, held), headers, route) = unsafe { (of_packet(sk), &*headers.cast(), Route::of(skb)) };
-        tag::accept_datagram::<false, 48, 72>(sock, (headers, ScId(scid)), route, &held).is_some()
+        tag::accept_datagram::<false, 48>(sock, (headers, ScId(scid)), route, &held).is_some()
     }
 
     fn dsm_tagged_segment4(sk: *const bindings::sock, headers: *const u8, word: u64, len: u32, listening: bool, opening: bool) -> bool {
         // SAFETY: as above.
-        let ((sock, held), headers, mut shown) = unsafe { (of_packet(sk), slice::from_raw_parts(headers, 20 + 20), [0; 40 + 20]) };
-        tag::show::<true>((headers, TCP), Tag::from_word(word), &mut shown).is_some()
-            && admit::accept_segment::<true>(sock, &shown, len as usize, listening, opening, &held).is_some()
+        let ((sock, held), headers) = unsafe { (of_packet(sk), slice::from_raw_parts(headers, 20 + 20)) };
+        tag::accept_segment::<true>(sock, (headers, len as usize), Tag::from_word(word), (listening, opening), &held).is_some()
     }
 
     fn dsm_tagged_segment6(sk: *const bindings::sock, headers: *const u8, word: u64, len: u32, listening: bool, opening: bool) -> bool {
         // SAFETY: as above.
-        let ((sock, held), headers, mut shown) = unsafe { (of_packet(sk), slice::from_raw_parts(headers, 40 + 20), [0; 64 + 20]) };
-        tag::show::<false>((headers, TCP), Tag::from_word(word), &mut shown).is_some()
-            && admit::accept_segment::<false>(sock, &shown, len as usize, listening, opening, &held).is_some()
+        let ((sock, held), headers) = unsafe { (of_packet(sk), slice::from_raw_parts(headers, 40 + 20)) };
+        tag::accept_segment::<false>(sock, (headers, len as usize), Tag::from_word(word), (listening, opening), &held).is_some()
     }
 
     fn dsm_show_tag(read: *mut bindings::dsm_incoming, word: u64) {

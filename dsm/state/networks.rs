@@ -56,12 +56,22 @@ fn key(kind: Kind, address: Address, bits: u8) -> Key {
 
 /// Finds the IP network of the given kind that contains `address` and has the longest prefix, and
 /// returns the node that it belongs to. Any context.
+#[inline(always)]
 pub(crate) fn owner(kind: Kind, address: IpAddr, held: &Held<'_>) -> Option<SnId> {
     let address = Address::of(address);
     let [low, high] = lengths(kind, address)?
         .each_ref()
         .map(|word| word.load(Ordering::Relaxed));
-    let mut left = u128::from(high) << 64 | u128::from(low);
+    // Most kinds have no network, and a new flow with a peer outside asks dozens of times.
+    match u128::from(high) << 64 | u128::from(low) {
+        0 => None,
+        all => search(kind, address, all, held),
+    }
+}
+
+/// Tries the prefix lengths whose bits are set in `left`, longest first.
+#[inline(never)]
+fn search(kind: Kind, address: Address, mut left: u128, held: &Held<'_>) -> Option<SnId> {
     while left != 0 {
         let bits = MAX_PREFIX - left.leading_zeros() as u8;
         if let Some(snid) = OWNERS.get(key(kind, address, bits), held) {

@@ -23,7 +23,7 @@ use crate::sys::sync::{
 use crate::sys::{prf::KernelPrf, secret::Secret};
 use crate::text::Text;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use core::sync::atomic::{AtomicU32, Ordering};
+use core::sync::atomic::{AtomicU16, Ordering};
 use kernel::{
     alloc::{AllocError, KVVec, KVec},
     prelude::*,
@@ -49,7 +49,7 @@ static BY_V6: RcuMap<[u64; 2], Arc<Node>> = RcuMap::empty();
 /// Maps SnIDs to nodes.
 static BY_ID: RcuMap<u32, Arc<Node>> = RcuMap::empty();
 /// The local node's ID, or 0 if the node has not joined a cluster.
-static OWN: AtomicU32 = AtomicU32::new(0);
+static OWN: AtomicU16 = AtomicU16::new(0);
 /// The nodes that labelled test packets from the manager have reached, which shows that the network
 /// does not drop labels on the way.
 pub(super) static VERIFIED: SnIdSet = SnIdSet::empty();
@@ -222,7 +222,7 @@ impl Table {
 /// Returns the local node's ID, or `SnId::NONE` if the node has not joined a cluster. Any context.
 #[inline]
 pub(crate) fn own() -> SnId {
-    SnId::node(OWN.load(Ordering::Relaxed)).unwrap_or(SnId::NONE)
+    SnId::from_u16(OWN.load(Ordering::Relaxed))
 }
 
 /// Returns the ID of this node's cluster, or an error if it has not been set. Sleeps.
@@ -456,7 +456,7 @@ impl Map {
         self.nodes = SnIdMap::new();
         self.ring = Ring::none();
         self.snid = snid;
-        OWN.store(snid.get(), Ordering::Relaxed);
+        OWN.store(snid.get() as u16, Ordering::Relaxed);
         self.put_all(entries);
         Ok(())
     }

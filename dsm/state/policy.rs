@@ -125,6 +125,18 @@ pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
     Some(IN_FORCE.get(held)?.view(held))
 }
 
+/// Returns the active policy if it has accounts or socket labels. Nothing else of a policy enters
+/// a key of the [verdict table](super::verdicts) or [`socket_scid`], so the fast paths call this
+/// instead of [`get`], which builds a whole view. Any context.
+#[inline(always)]
+pub(crate) fn for_keys<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
+    let in_force = IN_FORCE.get(held)?;
+    if !in_force.meta.has_socket_labels() && in_force.meta.accounts().is_empty() {
+        return None;
+    }
+    Some(in_force.view(held))
+}
+
 /// Whether a zone is in quarantine on this node. Any context.
 #[inline(always)]
 pub(crate) fn is_quarantined(zone: ScId, held: &Held<'_>) -> bool {

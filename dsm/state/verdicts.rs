@@ -68,8 +68,9 @@ impl Service {
         Self::new(generation, policy, (subject, target), 0)
     }
 
-    /// `policy` must be the one that decides. A new policy is in use for a moment before the
-    /// generation rises, and may have other accounts, so a shared key has the policy's version too.
+    /// `policy` must be the one that decides, and may be `None` if that has no accounts. A new policy
+    /// is in use for a moment before the generation rises, and may have other accounts, so a shared
+    /// key has the policy's version too.
     #[inline(always)]
     fn new(generation: u64, policy: Option<&Policy<'_>>, zones: (ScId, ScId), what: u64) -> Self {
         let ((one, other), what) = match policy {

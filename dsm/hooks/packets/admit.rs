@@ -14,7 +14,7 @@ use crate::engine::flow::tcp::{opening_start, OtherPeer, Role, Verified};
 use crate::engine::flow::udp::{Event, Side};
 use crate::engine::packet::{Headers, LabelWords, TCP, UDP};
 use crate::engine::seal::Seal;
-use crate::engine::{self, Peer, ScId};
+use crate::engine::{self, Peer, Reason, ScId, Start};
 use crate::hooks::{enforce, AuditContext};
 use crate::state::handshakes::Handshake;
 use crate::state::records::Counter;
@@ -52,29 +52,40 @@ pub(crate) fn accept_segment<const IPV4: bool>(
     is_opening: bool,
     held: &Held<'_>,
 ) -> Option<()> {
-    let (generation, tcp, (headers, seal)) = (
-        state::generation(),
-        sockets::peek_tcp(sock, held)?,
-        parse_labelled::<IPV4>(bytes, TCP)?,
-    );
-    let (headers, connection, state, source) = (
-        &headers,
-        &tcp.connection,
-        tcp.connection.state(),
-        seal.label.sender(),
-    );
-    if !headers.is_syn() && !is_listening && connection.is_label_allowed(state, generation, &seal) {
+    let (headers, seal) = parse_labelled::<IPV4>(bytes, TCP)?;
+    accept_sealed(
+        sock,
+        (&headers, len),
+        &seal,
+        (is_listening, is_opening),
+        held,
+        #[inline(always)]
+        |start| sender::verify_with(&seal, &headers, start, held),
+    )
+}
+
+/// The same for a segment whose label has been read, or made from its tag. `verify` checks the
+/// label against the sequence numbers that it must cover.
+#[inline(always)]
+pub(super) fn accept_sealed(
+    sock: SockRef<'_>,
+    (headers, len): (&Headers<'_>, usize),
+    seal: &Seal,
+    (is_listening, is_opening): (bool, bool),
+    held: &Held<'_>,
+    verify: impl FnOnce(Option<Start>) -> Result<Verified, Reason>,
+) -> Option<()> {
+    let generation = state::generation();
+    let tcp = sockets::peek_tcp(sock, held)?;
+    let connection = &tcp.connection;
+    let state = connection.state();
+    let source = seal.label.sender();
+    if !headers.is_syn() && !is_listening && connection.is_label_allowed(state, generation, seal) {
         counters::add(Counted::InLabelled);
         return Some(());
     }
-    let label = sender::verify(
-        &seal,
-        headers,
-        is_listening,
-        Some((connection, state)),
-        held,
-    )
-    .ok()?;
+    let start = sender::covered_start(seal, headers, is_listening, Some((connection, state)));
+    let label = verify(start.ok()?).ok()?;
     let kind = match state.role() {
         _ if source.scid == ScId::KERNEL => {
             return (headers.is_empty_reply(len) && !is_listening && !is_opening)
@@ -87,15 +98,16 @@ pub(crate) fn accept_segment<const IPV4: bool>(
     };
     let service = rules::service_key(
         generation,
-        policy::get(held).as_ref(),
+        policy::for_keys(held).as_ref(),
         kind,
         (source, seal.port),
         tcp,
         headers,
     )?;
+    let saddr = headers.saddr();
     let permit = service
         .permit()?
-        .filter_tunnel(|| plaintext::is_peer_address(headers.saddr(), held))?;
+        .filter_tunnel(|| plaintext::is_peer_address(saddr, held))?;
     if headers.is_first() {
         let counter = counter_of(service, permit, held)?;
         let is_new = flows::is_new_attempt(
@@ -128,7 +140,7 @@ pub(crate) fn accept_segment<const IPV4: bool>(
     counters::add(Counted::InLabelled);
     // Log a handshake only once, at its SYN.
     if permit.is_logged() && (headers.is_syn() || !is_listening) {
-        log_tolerated::<IPV4>(permit, tcp, bytes, TCP, held);
+        log_tolerated(permit, source, tcp, headers.flow(), held);
     }
     Some(())
 }
@@ -145,20 +157,16 @@ pub(super) fn accept_datagram<const IPV4: bool, const LEN: usize>(
     held: &Held<'_>,
 ) -> Known {
     let generation = state::generation();
-    let permit = parse_labelled::<IPV4>(bytes, UDP).and_then(|(headers, seal)| {
+    let accepted = parse_labelled::<IPV4>(bytes, UDP).and_then(|(headers, seal)| {
         sender::verify(&seal, &headers, false, None, held).ok()?;
         let datagram = Datagram::of(IPV4, headers.tuple(), headers.next_header());
         let cached = (generation, datagram, headers.label_words()?);
         accept_verified::<IPV4>((udp, flow), (&headers, route), &seal, cached, held)
     });
-    if let Some(permit) = permit.filter(|permit| permit.is_logged()) {
-        log_tolerated::<IPV4>(permit, udp, bytes, UDP, held);
-    }
-    permit.map_or(Known::Not, |_| Known::Labelled)
+    accepted.map_or(Known::Not, |()| Known::Labelled)
 }
 
 /// Accepts a datagram whose label or tag has been verified, and caches that in its flow under `datagram` and `words`.
-/// The caller logs it if the result says so.
 #[inline(always)]
 pub(super) fn accept_verified<const IPV4: bool>(
     (udp, flow): (&Udp, Option<&Flow>),
@@ -166,7 +174,7 @@ pub(super) fn accept_verified<const IPV4: bool>(
     seal: &Seal,
     (generation, datagram, words): (u64, Datagram, LabelWords),
     held: &Held<'_>,
-) -> Option<Permit> {
+) -> Option<()> {
     let source = seal.label.sender();
     if IPV4 && route.leads_to_group() || headers.has_group_address() || source.scid == ScId::KERNEL
     {
@@ -180,15 +188,16 @@ pub(super) fn accept_verified<const IPV4: bool>(
     };
     let service = rules::service_key(
         generation,
-        policy::get(held).as_ref(),
+        policy::for_keys(held).as_ref(),
         kind,
         (source, seal.port),
         udp,
         headers,
     )?;
+    let saddr = headers.saddr();
     let permit = service
         .permit()?
-        .filter_tunnel(|| plaintext::is_peer_address(headers.saddr(), held))?;
+        .filter_tunnel(|| plaintext::is_peer_address(saddr, held))?;
     let counter = counter_of(service, permit, held)?;
     let is_new = match pair.apply(Event::Receive, held) {
         Some(flow) => {
@@ -208,7 +217,10 @@ pub(super) fn accept_verified<const IPV4: bool>(
             held,
         ),
     }
-    Some(permit)
+    if permit.is_logged() {
+        log_tolerated(permit, source, udp, headers.flow(), held);
+    }
+    Some(())
 }
 
 /// Returns the counter for the flows that a cached verdict allows, or `Some(None)` if accounts share
@@ -271,7 +283,7 @@ pub(super) fn record_labelled_segment(
         // Save the label of the handshake's final ACK. The kernel creates the connection's socket
         // from that ACK, and the new socket needs the label because later segments may have none.
         if let (
-            engine::Start {
+            Start {
                 sender,
                 receiver: Some(ours),
             },
@@ -298,33 +310,24 @@ pub(super) fn record_labelled_segment(
 /// Logs a packet that is accepted, but would be denied if the policy were enforcing or if its
 /// audit-only rule changes (`stage="audit"`) took effect.
 #[inline(never)]
-pub(super) fn log_tolerated<const IPV4: bool>(
+fn log_tolerated(
     permit: Permit,
+    source: Peer,
     socket: &Socket,
-    bytes: &[u8],
-    protocol: u8,
+    shown: engine::Flow,
     held: &Held<'_>,
 ) -> Option<()> {
-    let (headers, seal) = parse_labelled::<IPV4>(bytes, protocol)?;
     let flow = engine::Flow {
-        dport: socket.ruled_port(headers.dport()),
-        ..headers.flow()
+        dport: socket.ruled_port(shown.dport),
+        ..shown
     };
     let target = nodes::local(policy::socket_scid(
-        policy::get(held).as_ref(),
+        policy::for_keys(held).as_ref(),
         socket.owner(),
-        protocol,
+        flow.protocol,
         flow.dport,
     ));
-    enforce(
-        permit.decision(),
-        &AuditContext::of_packet(
-            HOOK,
-            [seal.label.sender(), target],
-            &flow,
-            protocol == TCP,
-            false,
-        ),
-    )
-    .ok()
+    let context =
+        AuditContext::of_packet(HOOK, [source, target], &flow, flow.protocol == TCP, false);
+    enforce(permit.decision(), &context).ok()
 }

@@ -33,15 +33,18 @@ pub(super) fn service_key(
     packet: &Headers<'_>,
 ) -> Option<Service> {
     let (owner, own_port) = (socket.owner(), socket.ruled_port(packet.dport()));
-    let is_labelled = || policy::socket_scid(policy, owner, packet.protocol(), own_port) != owner;
-    let has_accounts = || policy.is_some_and(|policy| !policy.meta().accounts().is_empty());
-    let port = match kind {
-        _ if resolver::is_involved(packet) => return None,
-        // A port's zone may be an account, which tells the sender from the others of its class.
-        Kind::ToListener | Kind::Request if has_accounts() && is_labelled() => return None,
-        Kind::ToListener | Kind::Request => own_port,
-        _ if is_labelled() => return None,
-        _ if port == 0 => packet.source().1,
+    let is_to_server = matches!(kind, Kind::ToListener | Kind::Request);
+    // The key lacks a client's port, and so the zone of that port. A server's port may have an
+    // account as its zone, which tells the sender from the others of its class.
+    let labelling = policy.filter(|policy| !is_to_server || !policy.meta().accounts().is_empty());
+    if resolver::is_involved(packet)
+        || policy::socket_scid(labelling, owner, packet.protocol(), own_port) != owner
+    {
+        return None;
+    }
+    let port = match port {
+        _ if is_to_server => own_port,
+        0 => packet.source().1,
         _ => port,
     };
     Some(Service::of_packets(

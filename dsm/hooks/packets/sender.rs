@@ -145,8 +145,7 @@ pub(in crate::hooks) fn check_peer_address(
     }
 }
 
-/// Verifies the MAC of a packet's label. If the MAC covers TCP initial sequence numbers, they are
-/// taken from the segment during the handshake, and from the connection's state afterwards.
+/// Verifies the MAC of a packet's label.
 #[inline(always)]
 pub(super) fn verify(
     seal: &Seal,
@@ -155,7 +154,20 @@ pub(super) fn verify(
     stream: Option<Stream<'_>>,
     held: &Held<'_>,
 ) -> Result<Verified, Reason> {
-    let start = match stream {
+    let start = covered_start(seal, packet, is_listening, stream)?;
+    verify_with(seal, packet, start, held)
+}
+
+/// Returns the initial sequence numbers that a label must cover, if it claims to cover any. They are
+/// taken from the segment during the handshake, and from the connection's state afterwards.
+#[inline(always)]
+pub(super) fn covered_start(
+    seal: &Seal,
+    packet: &Headers<'_>,
+    is_listening: bool,
+    stream: Option<Stream<'_>>,
+) -> Result<Option<Start>, Reason> {
+    Ok(match stream {
         _ if !seal.label.stream => None,
         _ if packet.protocol() == SCTP => Some(seal::start(packet)),
         _ if packet.protocol() != TCP => return Err(Reason::BadLabel),
@@ -165,12 +177,12 @@ pub(super) fn verify(
                 .and_then(|(connection, state)| connection.expected_start(state, packet))
                 .ok_or(Reason::NotBound)?,
         ),
-    };
-    verify_with(seal, packet, start, held)
+    })
 }
 
+/// Verifies the MAC of a label that must cover `start`.
 #[inline(always)]
-fn verify_with(
+pub(super) fn verify_with(
     seal: &Seal,
     packet: &Headers<'_>,
     start: Option<Start>,

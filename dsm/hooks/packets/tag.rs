@@ -6,7 +6,7 @@
 use super::{admit, known, labels};
 use crate::engine::flow::tcp::Verified;
 use crate::engine::header6::DESTINATION;
-use crate::engine::packet::{rewrite, Ends, Headers, LabelWords, Tuple, UDP};
+use crate::engine::packet::{rewrite, Ends, Headers, LabelWords, Tuple, FIXED4, FIXED6, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::tag::{self, Secret, Tag};
 use crate::engine::{Reason, ScId, Start};
@@ -119,9 +119,9 @@ fn check_further_flow<const IPV4: bool, const LEN: usize>(
     Some(())
 }
 
-/// Accepts a tagged datagram by a cached verdict. `SHOWN` is the length of its headers with a label.
+/// Accepts a tagged datagram by a cached verdict.
 #[inline(always)]
-pub(crate) fn accept_datagram<const IPV4: bool, const LEN: usize, const SHOWN: usize>(
+pub(crate) fn accept_datagram<const IPV4: bool, const LEN: usize>(
     sock: SockRef<'_>,
     (bytes, scid): (&[u8; LEN], ScId),
     route: Route<'_>,
@@ -134,12 +134,12 @@ pub(crate) fn accept_datagram<const IPV4: bool, const LEN: usize, const SHOWN: u
             .may_arrive(state::generation(), datagram, cached(scid))
     {
         true => Some(()),
-        false => accept_further::<IPV4, LEN, SHOWN>(udp, bytes, scid, route, held),
+        false => accept_further::<IPV4, LEN>(udp, bytes, scid, route, held),
     }
 }
 
 #[inline(never)]
-fn accept_further<const IPV4: bool, const LEN: usize, const SHOWN: usize>(
+fn accept_further<const IPV4: bool, const LEN: usize>(
     udp: &Udp,
     bytes: &[u8; LEN],
     scid: ScId,
@@ -151,21 +151,41 @@ fn accept_further<const IPV4: bool, const LEN: usize, const SHOWN: usize>(
     if known::is_cached_arrival(flow, datagram, cached(scid)) {
         return Some(());
     }
-    let (generation, tag) = (state::generation(), Tag::new(scid, None));
-    let (seal, key) = (
-        tag.seal(nodes::own(), secret()),
-        (generation, datagram, cached(scid)),
-    );
-    verify(&seal, &headers, None, held)
-        .ok()
-        .filter(|_| !nodes::own().is_none() && scid != ScId::OUTSIDE)?;
-    let permit = admit::accept_verified::<IPV4>((udp, flow), (&headers, route), &seal, key, held)?;
-    if permit.is_logged() {
-        let mut shown = [0; SHOWN];
-        show::<IPV4>((bytes, UDP), tag, &mut shown)?;
-        admit::log_tolerated::<IPV4>(permit, udp, &shown, UDP, held);
-    }
-    Some(())
+    let key = (state::generation(), datagram, cached(scid));
+    let seal = seal_of(Tag::new(scid, None))?;
+    verify(&seal, &headers, None, held).ok()?;
+    admit::accept_verified::<IPV4>((udp, flow), (&headers, route), &seal, key, held)
+}
+
+/// Accepts a tagged segment as [`admit::accept_segment`] does a labelled one. `bytes` holds an IP
+/// header without options, and a TCP header.
+#[inline(always)]
+pub(crate) fn accept_segment<const IPV4: bool>(
+    sock: SockRef<'_>,
+    (bytes, len): (&[u8], usize),
+    tag: Tag,
+    phase: (bool, bool),
+    held: &Held<'_>,
+) -> Option<()> {
+    let (ip, transport) = bytes.split_at_checked(if IPV4 { FIXED4 } else { FIXED6 })?;
+    let headers = Headers::new(IPV4, ip, TCP, transport);
+    let seal = seal_of(tag)?;
+    admit::accept_sealed(
+        sock,
+        (&headers, len),
+        &seal,
+        phase,
+        held,
+        #[inline(always)]
+        |start| verify(&seal, &headers, start, held),
+    )
+}
+
+/// The label that stands for a tag; `None` if no valid label could name its sender.
+#[inline(always)]
+fn seal_of(tag: Tag) -> Option<Seal> {
+    let seal = tag.seal(nodes::own(), secret());
+    (!seal.label.snid.is_none() && seal.label.scid != ScId::OUTSIDE).then_some(seal)
 }
 
 /// Whether a label was written by [`show`].

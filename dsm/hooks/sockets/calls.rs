@@ -65,7 +65,7 @@ pub(super) fn is_granted(
 /// The bits of all the permissions for which [`is_granted`] is true.
 #[inline(always)]
 pub(super) fn granted(generation: u64, ends: [ScId; 2], held: &Held<'_>) -> u16 {
-    Service::of_calls(generation, policy::get(held).as_ref(), ends).permissions()
+    Service::of_calls(generation, policy::for_keys(held).as_ref(), ends).permissions()
 }
 
 /// A socket call of the running process, with all that its check needs.
