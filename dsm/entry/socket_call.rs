@@ -123,7 +123,7 @@ unsafe fn on_receive(sock: *const bindings::socket, hook: &'static str, errors: 
 /// The socket is that of a hook that is running, the task the one that runs, and the RCU read lock is
 /// held until the hook is through with the values.
 #[inline(always)]
-unsafe fn call<'a>(
+pub(super) unsafe fn call<'a>(
     sk: *const bindings::sock,
     task: *const bindings::task_struct,
 ) -> (SockRef<'a>, TaskRef<'a>, Held<'a>) {

@@ -5,12 +5,15 @@
 use super::define::entries;
 use super::errno::{errno, status};
 use super::interface::on_interface;
+use super::socket_call::call;
 use crate::engine::{packet, Interface};
 use crate::hooks::packets::{plaintext, protocols::Kind};
-use crate::hooks::sockets::{create, lifecycle};
-use crate::state::{handshakes::Handshake, sockets};
+use crate::hooks::sockets::{create, known_calls, lifecycle};
+use crate::state::{handshakes::Handshake, sockets, tasks};
 use crate::sys::bindings;
 use crate::sys::net::{self, SockRef};
+use crate::sys::sync::ptrmap::Held;
+use crate::sys::task::TaskRef;
 use kernel::ffi::c_int;
 use kernel::prelude::*;
 
@@ -18,12 +21,10 @@ use kernel::prelude::*;
 ///
 /// # Safety
 ///
-/// `sk` is null or a socket that is not freed while the value lives.
+/// `sk` is a socket that is not freed while the value lives.
 unsafe fn mediated<'a>(sk: *const bindings::sock) -> Option<SockRef<'a>> {
     // SAFETY: by the caller's promise.
-    let sk = unsafe { bindings::dsm_sock_mediated(sk) };
-    // SAFETY: by the caller's promise.
-    (!sk.is_null()).then(|| unsafe { SockRef::from_raw(sk) })
+    Some(unsafe { SockRef::from_raw(sk) }).filter(|sock| sock.is_mediated())
 }
 
 entries! {
@@ -98,30 +99,28 @@ entries! {
         status(lifecycle::adopt_part(whole, part, reserve))
     }
 
-    fn dsm_hook_socket_create(
-        family: c_int,
-        kind: c_int,
-        protocol: c_int,
-        kern: c_int,
-    ) -> c_int {
-        if kern != 0 {
-            return 0;
-        }
+    fn dsm_known_create(family: c_int, kind: c_int, protocol: c_int, task: *const bindings::task_struct) -> bool {
+        // SAFETY: the running task; the shim holds the RCU read lock.
+        let (task, held) = unsafe { (TaskRef::from_raw(task), Held::assume()) };
+        known_calls::may_create(task, &held) && Interface::of_socket(family, kind, protocol).is_none()
+    }
+
+    fn dsm_on_create(family: c_int, kind: c_int, protocol: c_int) -> c_int {
         let interface = Interface::of_socket(family, kind, protocol);
         match on_interface(interface, "socket_create") {
-            0 => errno(create::create(family, interface, || Kind::of(family, kind, protocol)), EACCES),
+            0 => errno(create::create(interface, || Kind::of(family, kind, protocol)), EACCES),
             refusal => refusal,
         }
     }
 
-    fn dsm_hook_socket_post_create(
-        sock: *mut bindings::socket,
-        _family: c_int,
-        _kind: c_int,
-        _protocol: c_int,
-        kern: c_int,
-    ) -> c_int {
+    fn dsm_known_new_socket(sk: *const bindings::sock, task: *const bindings::task_struct, stream: bool) -> bool {
+        // SAFETY: the new socket and the running task; the shim holds the RCU read lock.
+        let (sock, task, held) = unsafe { call(sk, task) };
+        sockets::insert_at_once(sock, stream, tasks::scid(task, &held))
+    }
+
+    fn dsm_on_new_socket(sock: *mut bindings::socket, kern: bool) -> c_int {
         // SAFETY: the hook's argument, whose socket has just been made.
-        unsafe { net::sock_of(sock) }.map_or(0, |sock| status(lifecycle::created(sock, sock.is_mediated(), kern != 0)))
+        unsafe { net::sock_of(sock) }.map_or(0, |sock| status(lifecycle::created(sock, sock.is_mediated(), kern)))
     }
 }

@@ -117,7 +117,7 @@ impl SockRef<'_> {
     /// Whether it is a TCP or UDP socket.
     pub(crate) fn is_mediated(self) -> bool {
         // SAFETY: the socket is not freed meanwhile, by the type's promise.
-        !unsafe { bindings::dsm_sock_mediated(self.as_raw()) }.is_null()
+        unsafe { bindings::dsm_sock_mediated(self.as_raw()) }
     }
 
     /// The path of the cgroup in which it was created.

@@ -19,16 +19,11 @@ const UNMEDIATED: SocketPermission = SocketPermission::CreateUnmediated;
 /// Decides whether the process may create a socket of the internet families, or one whose traffic
 /// cannot be labelled. `interface` is the socket's, which the process may use.
 #[inline(always)]
-pub(crate) fn create(
-    family: i32,
-    interface: Option<Interface>,
-    kind: impl FnOnce() -> Kind,
-) -> Verdict {
+pub(crate) fn create(interface: Option<Interface>, kind: impl FnOnce() -> Kind) -> Verdict {
     const HOOK: &str = "socket_create";
-    const AF_UNIX: i32 = 1;
     let generation = state::generation();
     match interface.map(Interface::standing) {
-        _ if family == AF_UNIX || allows_all(generation) => return Ok(()),
+        _ if allows_all(generation) => return Ok(()),
         Some(Standing::IpProtocol | Standing::Unlabelled | Standing::Raw) => {
             return unmediated(kind(), HOOK)
         }

@@ -11,13 +11,21 @@ use crate::engine::outside::Address;
 use crate::engine::packet::UDP;
 use crate::engine::{ScId, SocketPermission};
 use crate::hooks::processes::contexts;
-use crate::state::sockets::{self, Socket, Udp, Use};
+use crate::state::sockets::{self, Flow, Socket, Udp, Use};
 use crate::state::udp::{self, Pair};
 use crate::state::{self, clock, nodes, policy, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::task::TaskRef;
 use core::sync::atomic::Ordering;
+
+/// Whether a cached permission lets this task create a TCP, UDP or ping socket.
+#[inline(always)]
+pub(crate) fn may_create(task: TaskRef<'_>, held: &Held<'_>) -> bool {
+    let generation = state::generation();
+    let ends = [tasks::scid(task, held); 2];
+    calls::is_granted(generation, ends, SocketPermission::Create, held)
+}
 
 /// Whether a permission cached in the socket's state lets this task receive on the socket.
 #[inline(always)]
@@ -139,14 +147,15 @@ fn may_send_further(
         {
             flow.state.renew(clock::now())
         }
-        _ => return may_send_first(udp, subject, port, peer_port, address, held),
+        flow => return may_send_first(udp, subject, port, peer_port, address, flow, held),
     }
     true
 }
 
 /// The fast path for sending a datagram to a cluster node when the socket has no cached verdict for
 /// that destination. Returns whether the zone's cached permissions allow the send. If so, records
-/// the destination in the socket's state and caches the verdict there.
+/// the destination in the socket's state and caches the verdict there. `further` is the
+/// socket's flow with that destination in the shared table, if it has one.
 #[inline(never)]
 fn may_send_first(
     udp: &Udp,
@@ -154,6 +163,7 @@ fn may_send_first(
     port: u16,
     peer_port: u16,
     address: Address,
+    further: Option<&Flow>,
     held: &Held<'_>,
 ) -> bool {
     let generation = state::generation();
@@ -169,7 +179,7 @@ fn may_send_first(
     if !udp.may(subject, Use::Send, generation, port) {
         if subject != udp.creator()
             || policy::socket_scid(
-                policy::get(held).as_ref(),
+                policy::for_keys(held).as_ref(),
                 subject,
                 UDP,
                 udp.ruled_port(port),
@@ -185,7 +195,7 @@ fn may_send_first(
             udp.allow(subject, Use::Receive, generation, port);
         }
     }
-    if let Some(flow) = Pair::of(udp, (address, peer_port), held).apply(Event::Send, held) {
+    if let Some(flow) = Pair::with(udp, (address, peer_port), further).apply(Event::Send, held) {
         flow.allow_send(generation, port, false);
     }
     true

@@ -48,8 +48,9 @@ pub(crate) struct Socket {
     /// rules then match instead of the socket's own port; otherwise 0.
     pub(super) proxied: AtomicU16,
     /// One bit each for IPv4 and IPv6. A bit is set once the module has tried to make the socket
-    /// leave room for a label in its packets' headers, even if that failed.
-    pub(super) reserved: AtomicU8,
+    /// leave room for a label in its packets' headers, even if that failed. It is this wide so that
+    /// the struct has no padding, or a new entry would be built on the stack and then copied.
+    pub(super) reserved: AtomicU16,
     /// Whether code that iterates over all sockets may take a reference on this one. False while
     /// the kernel is still cloning the socket, because its reference count is not valid yet.
     pub(super) live: AtomicBool,
@@ -186,7 +187,7 @@ impl Socket {
             recorded_user: AtomicU64::new(0),
             recorded: AtomicU16::new(records::period()),
             proxied: AtomicU16::new(0),
-            reserved: AtomicU8::new(0),
+            reserved: AtomicU16::new(0),
             live: AtomicBool::new(true),
             swept: AtomicU8::new(0),
         }
@@ -199,7 +200,7 @@ impl Socket {
     pub(super) fn for_clone(&self) -> Self {
         Self {
             proxied: AtomicU16::new(self.proxied.load(Relaxed)),
-            reserved: AtomicU8::new(self.reserved.load(Relaxed)),
+            reserved: AtomicU16::new(self.reserved.load(Relaxed)),
             live: AtomicBool::new(false),
             ..Self::new(self.creator())
         }
@@ -349,7 +350,7 @@ impl Socket {
     /// Whether the caller must reserve room for a label in the socket's packets of this IP version.
     /// Returns true only once, until the reservation is released.
     pub(crate) fn to_reserve(&self, family: Family) -> bool {
-        let bit = family as u8;
+        let bit = family as u16;
         self.reserved.load(Relaxed) & bit == 0 && self.reserved.fetch_or(bit, Relaxed) & bit == 0
     }
 

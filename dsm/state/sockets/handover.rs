@@ -71,7 +71,7 @@ impl Socket {
             to.store(from as u32, Relaxed);
         }
         socket.live.store(live != 0, Relaxed);
-        socket.reserved.store(reserved as u8, Relaxed);
+        socket.reserved.store(reserved as u16, Relaxed);
         socket.proxied.store(proxied as u16, Relaxed);
         socket
     }

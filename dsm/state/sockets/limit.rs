@@ -17,15 +17,21 @@ static FULL: AtomicBool = AtomicBool::new(false);
 /// DSI's own programs, such as the manager, are exempt.
 #[inline(always)]
 pub(super) fn check(owner: impl FnOnce() -> ScId) -> Result {
-    let count = Size::estimate_sockets();
-    match count < params::sockets().into() && !FULL.load(Ordering::Relaxed) {
-        true => Ok(()),
-        false => check_near_limit(count, owner()),
+    if has_room() {
+        return Ok(());
     }
+    check_near_limit(owner())
+}
+
+/// Whether any zone may have another socket. If not, [`check`] decides.
+#[inline(always)]
+pub(super) fn has_room() -> bool {
+    Size::estimate_sockets() < params::sockets().into() && !FULL.load(Ordering::Relaxed)
 }
 
 #[cold]
-fn check_near_limit(count: u64, owner: ScId) -> Result {
+fn check_near_limit(owner: ScId) -> Result {
+    let count = Size::estimate_sockets();
     let most = u64::from(params::sockets());
     if count < most - most / 8 {
         FULL.store(false, Ordering::Relaxed);

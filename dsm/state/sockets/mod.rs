@@ -89,7 +89,19 @@ pub(crate) fn may_accept(listener: SockRef<'_>) -> Result {
 #[inline(never)]
 pub(crate) fn insert(sock: SockRef<'_>, owner: ScId, context: Context) -> Result {
     limit::check(|| owner)?;
-    match sock.is_stream() {
+    add_entry(sock, sock.is_stream(), owner, context)
+}
+
+/// The same without sleeping. Returns false, and changes nothing, near the limit or if memory is
+/// short.
+#[inline(always)]
+pub(crate) fn insert_at_once(sock: SockRef<'_>, is_stream: bool, owner: ScId) -> bool {
+    limit::has_room() && add_entry(sock, is_stream, owner, Context::NoWait).is_ok()
+}
+
+#[inline(always)]
+fn add_entry(sock: SockRef<'_>, is_stream: bool, owner: ScId, context: Context) -> Result {
+    match is_stream {
         true => STREAMS.insert(sock.key(), context, || Tcp::new(Socket::new(owner))),
         false => DATAGRAMS.insert(sock.key(), context, || {
             Udp::new(Socket::new(owner), sock.key())

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * The hooks that run for every arriving packet, and for every call that connects, accepts, sends or receives. Each first
- * tries a fast path: it reads a few values that fit into registers, and a dsm_known_*() function in Rust looks for a cached
- * verdict that allows them. On a miss, the hook calls a dsm_on_*() function for the full check.
+ * The hooks that run for every arriving packet, and for every call that creates, connects, accepts, sends or receives. Each
+ * first tries a fast path: it reads a few values that fit into registers, and a dsm_known_*() function in Rust looks for a
+ * cached verdict that allows them. On a miss, the hook calls a dsm_on_*() function for the full check.
  */
 #include <linux/compat.h>
 #include <linux/in.h>
@@ -32,6 +32,31 @@
 
 /* The low word of an IPv4 address as Address in the engine. */
 #define MAPPED(address) (0xFFFFULL << 32 | ntohl(address))
+
+int dsm_hook_socket_create(int family, int type, int protocol, int kern)
+{
+	bool known;
+
+	if (kern || family == AF_UNIX)
+		return 0;
+	dsm_read_lock();
+	known = dsm_task_acts() && dsm_known_create(family, type, protocol, current);
+	dsm_read_unlock();
+	return known ? 0 : dsm_on_create(family, type, protocol);
+}
+
+int dsm_hook_socket_post_create(struct socket *sock, int family, int type, int protocol, int kern)
+{
+	const struct sock *sk = sock->sk;
+	bool known;
+
+	if (unlikely(kern) || !sk || !dsm_task_acts() || !dsm_is_mediated(sk))
+		return dsm_on_new_socket(sock, kern);
+	dsm_read_lock();
+	known = dsm_known_new_socket(sk, current, sk->sk_type == SOCK_STREAM);
+	dsm_read_unlock();
+	return known ? 0 : dsm_on_new_socket(sock, false);
+}
 
 static __always_inline bool connects(const struct sock *sk, const struct sockaddr *address, int addrlen)
 {

@@ -31,6 +31,13 @@ static struct percpu_counter sizes[DSM_SIZES];
 /* For the entries of TCP and of UDP sockets. */
 static struct kmem_cache *caches[2];
 
+/*
+ * The TCP entries that a processor has freed last, or NULL. They pass between processes, so no TCP entry is charged to a
+ * cgroup. UDP has none, because the kernel frees its sockets in large batches.
+ */
+#define SPARES 4
+static DEFINE_PER_CPU(void *[SPARES], spares);
+
 /* Hooks that have begun to sleep, and that have ended. One may end on another processor. */
 static DEFINE_PER_CPU(unsigned long, sleepers_entered);
 static DEFINE_PER_CPU(unsigned long, sleepers_left);
@@ -67,6 +74,11 @@ int dsm_mem_init(void)
 
 void dsm_mem_exit(void)
 {
+	int cpu;
+
+	for_each_possible_cpu(cpu)
+		for (int i = 0; i < SPARES; i++)
+			kfree(per_cpu(spares[i], cpu));
 	if (percpu_counter_initialized(sizes))
 		percpu_counter_destroy_many(sizes, DSM_SIZES);
 	kmem_cache_destroy(caches[0]);
@@ -86,6 +98,11 @@ u64 dsm_size_sum(u32 size)
 u64 dsm_size_estimate(u32 size)
 {
 	return percpu_counter_read_positive(&sizes[size]);
+}
+
+u64 dsm_sockets_estimate(void)
+{
+	return dsm_size_estimate(DSM_SIZE_SOCKETS) + dsm_size_estimate(DSM_SIZE_OTHER_SOCKETS);
 }
 
 /* A number that has not been given out before, and is not 0. */
@@ -114,20 +131,29 @@ void dsm_ids_skip(u64 highest)
 		per_cpu(last_id, cpu) = highest + cpu;
 }
 
-static gfp_t gfp_of(u32 context)
-{
-	return context == DSM_ATOMIC ? GFP_ATOMIC : context == DSM_PROCESS ? GFP_KERNEL_ACCOUNT : GFP_KERNEL;
-}
+static const gfp_t gfp_of[] = {
+	[DSM_PROCESS] = GFP_KERNEL_ACCOUNT,
+	[DSM_ATOMIC] = GFP_ATOMIC,
+	[DSM_NOWAIT] = GFP_NOWAIT | __GFP_NOWARN | __GFP_ACCOUNT,
+	[DSM_REPLACEMENT] = GFP_KERNEL,
+};
 
 /* From the cache whose entries have this size; without one, from kmalloc. */
 void *dsm_alloc(size_t cache, size_t size, u32 context)
 {
 	const bool is_reader = IS_ENABLED(CONFIG_PREEMPT_RT) && context == DSM_ATOMIC;
+	gfp_t gfp;
 	void *p;
 
+	for (int i = 0; cache == DSM_TCP_CACHE && i < SPARES; i++) {
+		p = this_cpu_xchg(spares[i], NULL);
+		if (p)
+			return p;
+	}
+	gfp = cache == DSM_TCP_CACHE ? gfp_of[context] & ~__GFP_ACCOUNT : gfp_of[context];
 	if (is_reader)
 		rcu_read_lock();
-	p = cache ? kmem_cache_alloc(caches[cache == DSM_UDP_CACHE], gfp_of(context)) : kmalloc(size, gfp_of(context));
+	p = cache ? kmem_cache_alloc(caches[cache == DSM_UDP_CACHE], gfp) : kmalloc(size, gfp);
 	if (is_reader)
 		rcu_read_unlock();
 	return p;
@@ -135,6 +161,11 @@ void *dsm_alloc(size_t cache, size_t size, u32 context)
 
 void dsm_free(size_t cache, void *p)
 {
+	for (int i = 0; cache == DSM_TCP_CACHE && i < SPARES; i++) {
+		p = this_cpu_xchg(spares[i], p);
+		if (!p)
+			return;
+	}
 	if (IS_ENABLED(CONFIG_PREEMPT_RT))
 		rcu_read_lock();
 	if (cache)

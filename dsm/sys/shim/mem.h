@@ -55,7 +55,7 @@ enum dsm_size {
 };
 
 /* See Context in dsm/sys/sync/ptrmap.rs. */
-enum dsm_context { DSM_PROCESS, DSM_ATOMIC, DSM_REPLACEMENT };
+enum dsm_context { DSM_PROCESS, DSM_ATOMIC, DSM_NOWAIT, DSM_REPLACEMENT };
 
 /* The slab caches, by the size of their entries. */
 #define DSM_TCP_CACHE 128
@@ -67,6 +67,7 @@ void dsm_mem_exit(void);	/* sleeps */
 void dsm_size_add(u32 size, int entries);
 u64 dsm_size_sum(u32 size);
 u64 dsm_size_estimate(u32 size);
+u64 dsm_sockets_estimate(void);
 u64 dsm_id_next(void);
 u64 dsm_id_highest(void);
 void dsm_ids_skip(u64 highest);

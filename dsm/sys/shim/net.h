@@ -61,7 +61,7 @@ struct dsm_sock {
 /* sock.c */
 bool dsm_sock_of(const struct socket *socket, const struct msghdr *msg, int size,
 		 const struct sockaddr *address, int addrlen, struct dsm_sock *view);
-const struct sock *dsm_sock_mediated(const struct sock *sk);
+bool dsm_sock_mediated(const struct sock *sk);
 const struct sock *dsm_sock(const struct socket *socket);
 struct socket *dsm_file_socket(struct file *file);
 bool dsm_sock_unmediated(const struct socket *socket);
@@ -117,6 +117,7 @@ bool dsm_segment_establishes(const struct sock *sk, const struct sk_buff *skb);
  * In dsm/entry/, under dsm_read_lock(): whether the same was let go ahead before, and
  * nothing has changed since. The task is the one that acts.
  */
+bool dsm_known_create(int family, int type, int protocol, const struct task_struct *task);
 bool dsm_known_connect(const struct sock *sk, const struct task_struct *task, bool stream, u64 high, u64 low);
 bool dsm_known_accept(const struct sock *sk, const struct task_struct *task, u16 port);
 bool dsm_known_stream(const struct sock *sk, const struct task_struct *task, u16 port);
@@ -128,8 +129,12 @@ bool dsm_known_receiver(const struct sock *sk, const struct task_struct *task, u
 bool dsm_known_stream_receiver(const struct sock *sk, const struct task_struct *task, u16 port);
 /* Of a call to send or receive on an SCTP socket. */
 bool dsm_known_sctp(const struct sock *sk, const struct task_struct *task);
+/* Gives a new TCP or UDP socket its entry, unless that needs the full hook. */
+bool dsm_known_new_socket(const struct sock *sk, const struct task_struct *task, bool stream);
 
 /* In dsm/entry/: the hooks of known.c in full. */
+int dsm_on_create(int family, int type, int protocol);
+int dsm_on_new_socket(struct socket *sock, bool kern);
 int dsm_on_connect(struct socket *sock, struct sockaddr *address, int addrlen);
 int dsm_on_accept(struct socket *sock);
 int dsm_on_sendmsg(struct socket *sock, struct msghdr *msg, int size);

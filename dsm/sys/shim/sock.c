@@ -92,9 +92,9 @@ bool dsm_sock_pings(const struct socket *socket)
 	return socket->sk && dsm_is_ping(socket->sk);
 }
 
-const struct sock *dsm_sock_mediated(const struct sock *sk)
+bool dsm_sock_mediated(const struct sock *sk)
 {
-	return sk && dsm_is_mediated(sk) ? sk : NULL;
+	return dsm_is_mediated(sk);
 }
 
 void dsm_sock_source6(const struct sock *sk, u8 *address)

@@ -81,6 +81,8 @@ pub(crate) enum Context {
     Process = bindings::DSM_PROCESS as isize,
     /// It may not.
     Atomic = bindings::DSM_ATOMIC as isize,
+    /// It may not, and uses no reserves. The caller can try again with [`Self::Process`].
+    NoWait = bindings::DSM_NOWAIT as isize,
     /// It may, and is not charged to the running process.
     Replacement = bindings::DSM_REPLACEMENT as isize,
 }
@@ -354,7 +356,7 @@ impl<E> Locked<'_, E> {
         new.key.store(key, Ordering::Release);
         // INVARIANT: by the caller's promise.
         first.store(node, Ordering::Release);
-        branch.is_none() && self.is_crowded()
+        branch.is_none() && !next.is_null() && self.is_crowded()
     }
 
     /// Unlinks its branch if that is empty and not needed.
@@ -548,12 +550,24 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
     #[inline(always)]
     pub(crate) fn remove(&self, object: usize) -> bool {
         // Most objects that go have no entry, or nobody changes it at the same time.
-        !self.bucket(object).is_empty() && self.remove_if(object, |_| true)
+        if self.bucket(object).is_empty() {
+            return false;
+        }
+        match CACHE {
+            KMALLOC => self.remove_if(object, |_| true),
+            // A map has a cache because its entries come and go often.
+            _ => self.take_out(object, |_| true),
+        }
     }
 
     /// The same, if `is_due` accepts the entry under its bucket's lock.
     #[inline(never)]
     pub(crate) fn remove_if(&self, object: usize, is_due: impl FnOnce(&E) -> bool) -> bool {
+        self.take_out(object, is_due)
+    }
+
+    #[inline(always)]
+    fn take_out(&self, object: usize, is_due: impl FnOnce(&E) -> bool) -> bool {
         let unlinked = self.bucket(object).locked(|bucket| {
             let (link, node) = bucket
                 .link_to(object)

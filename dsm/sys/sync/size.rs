@@ -47,6 +47,7 @@ impl Size {
     /// The same for the sockets of all kinds. It is off by at most 1/32 of their limit.
     #[inline(always)]
     pub(crate) fn estimate_sockets() -> u64 {
-        Self::Sockets.estimate() + Self::OtherSockets.estimate()
+        // SAFETY: as above.
+        unsafe { bindings::dsm_sockets_estimate() }
     }
 }

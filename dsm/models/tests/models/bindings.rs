@@ -11,7 +11,8 @@ use std::ffi::c_void;
 
 pub const DSM_PROCESS: u32 = 0;
 pub const DSM_ATOMIC: u32 = 1;
-pub const DSM_REPLACEMENT: u32 = 2;
+pub const DSM_NOWAIT: u32 = 2;
+pub const DSM_REPLACEMENT: u32 = 3;
 pub const DSM_TCP_CACHE: u32 = 128;
 pub const DSM_UDP_CACHE: u32 = 256;
 pub const DSM_SIZE_FLOWS: u32 = 0;
@@ -103,3 +104,7 @@ pub unsafe fn dsm_size_sum(_size: u32) -> u64 {
 }
 
 pub use dsm_size_sum as dsm_size_estimate;
+
+pub unsafe fn dsm_sockets_estimate() -> u64 {
+    0
+}
