@@ -214,22 +214,23 @@ pub enum PolicyCommand {
     Infer(PolicyInfer),
     /// Translate the network policies of Kubernetes, Cilium or Calico into a policy, without a cluster
     ///
-    /// Prints an enforcing policy with zones for all pods. It allows no TCP, UDP or SCTP that those policies deny, unless an
-    /// option asks for it. Whatever it cannot express is listed on standard error and in comments. Most clusters need
-    /// --allow-from-nodes and --allow-within-zones. Nothing is applied.
+    /// Prints an enforcing policy with zones for the input's workloads, or else for all possible pods. It allows no TCP, UDP
+    /// or SCTP that those policies deny, unless an option asks for it. Whatever it cannot express is listed on standard
+    /// error and in comments. Most clusters need --allow-from-nodes and --allow-within-zones. Nothing is applied.
     #[command(
-        after_help = "Exits with 0 if it printed a policy, and 2 or more if not. With --strict, exits with 1 if the policy does not express everything.\n\nExamples:\n  kubectl get networkpolicy,namespace,deploy,sts,ds -A -o yaml |\n    dsictl policy import --allow-from-nodes --allow-within-zones - > pods.xml\n  dsictl policy import --namespace shop policies/*.yaml > shop.xml\n  dsictl --json policy import policies.yaml | jq '.not_expressed'"
+        after_help = "Exits with 0 if it printed a policy, and 2 or more if not. With --strict, exits with 1 if the policy does not express everything.\n\nExamples:\n  kubectl get networkpolicy,namespace,deploy,sts,ds,cronjob,pod -A -o yaml |\n    dsictl policy import --allow-from-nodes --allow-within-zones - > pods.xml\n  dsictl policy import --namespace shop policies/*.yaml > shop.xml\n  dsictl --json policy import policies.yaml | jq '.not_expressed'"
     )]
     Import(PolicyImport),
     /// Compare a Kubernetes cluster's current objects with the imported policy
     ///
     /// Imports the objects, and lists every decision that differs from the imported section of the active policy. Rules
-    /// outside that section are not compared. Give the same options as to `policy import`.
+    /// outside that section are not compared. Give the same options as to `policy import`. For workloads with a new
+    /// combination of labels, prints the lines to add.
     ///
     /// If the input has Pod objects, also lists the pods that run in another zone than their labels select. Nothing is
     /// signed or applied.
     #[command(
-        after_help = "Exits with 0 if nothing has drifted, 1 if anything has, and 2 or more if it could not tell.\n\nExamples:\n  kubectl get networkpolicy,namespace,deploy,sts,ds,pod -A -o yaml |\n    dsictl policy drift --allow-from-nodes --allow-within-zones -\n  dsictl policy drift --policy pods.xml policies/*.yaml"
+        after_help = "Exits with 0 if nothing has drifted, 1 if anything has, and 2 or more if it could not tell.\n\nExamples:\n  kubectl get networkpolicy,namespace,deploy,sts,ds,cronjob,pod -A -o yaml |\n    dsictl policy drift --allow-from-nodes --allow-within-zones -\n  dsictl policy drift --policy pods.xml policies/*.yaml"
     )]
     Drift(PolicyDrift),
     /// List the policies stored on the server, newest first

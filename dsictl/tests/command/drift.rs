@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use dsi_api::v1;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     common::{
@@ -20,7 +20,7 @@ const NAMES: &str = "---
 ";
 
 /// Imports some objects, and returns the JSON result.
-fn import(directory: &Path, objects: &str) -> serde_json::Value {
+fn import(directory: &Path, objects: &str) -> Value {
     let input = write(directory, "in.yaml", objects);
     dsictl(&["--json", "policy", "import", "-n", "shop", &input])
         .ends(0)
@@ -106,6 +106,44 @@ fn changed_objects_are_drift_and_the_operators_own_rules_are_not() {
         (&json!(true), &json!(null))
     );
     assert_eq!(json["changes"][0]["now"], "allowed");
+}
+
+fn deployment(name: &str, app: &str) -> String {
+    let template = json!({"metadata": {"labels": {"app": app}}, "spec": {"containers": [{}]}});
+    let object = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": {"template": template}});
+    format!("---\n{object}\n")
+}
+
+#[test]
+fn a_new_combination_of_labels_is_drift_until_its_lines_are_added() {
+    let directory = tempfile::tempdir().unwrap();
+    let before = format!("{DB}{}", deployment("postgres", "db"));
+    let imported = import(directory.path(), &before);
+    let policy = imported["document"].as_str().unwrap();
+    let drift = |policy: &str, objects: &str, options: &[&str]| {
+        against_file(directory.path(), policy, objects, options)
+    };
+    // Neither a workload with known labels nor one that is gone is drift.
+    drift(policy, &(before.clone() + &deployment("copy", "db")), &[]).ends(0);
+    drift(policy, DB, &[]).ends(0);
+
+    let after = before + &deployment("front", "web");
+    let report = drift(policy, &after, &[]).ends(1).stdout;
+    let head = "+ Deployment shop/front needs the new zone shop.front\n\
+                add these lines at the end of the imported section:\n";
+    let lines = report.strip_prefix(head).expect(&report);
+    let json = drift(policy, &after, &["--json"]).ends(1).json();
+    assert_eq!(json["new_workloads"][0]["zone"], "shop.front");
+    assert_eq!(json["lines_to_add"], Value::from_iter(lines.lines()));
+
+    let end = "  <!-- End of the imported section";
+    let extended = policy.replace(end, &format!("{lines}{end}"));
+    drift(&extended, &after, &[]).ends(0);
+    for (policy, client, code) in [(policy, "shop.unknown", 1), (&extended, "shop.front", 0)] {
+        let file = write(directory.path(), "asked.xml", policy);
+        let question = [client, "connect", "shop.postgres", "--port", "5432"];
+        dsictl(&[&["policy", "can", "--policy", &file], &question[..]].concat()).ends(code);
+    }
 }
 
 #[test]

@@ -187,6 +187,29 @@ fn a_policy_that_depends_on_the_cluster_is_refused_with_the_option_that_decides(
 }
 
 #[test]
+fn too_many_combinations_are_refused_with_the_command_that_adds_workloads() {
+    let directory = tempfile::tempdir().unwrap();
+    let policy = |n| {
+        let own = DB.replace("name: db", &format!("name: db{n}"));
+        format!("---\n{}", own.replace("app: web", &format!("client{n}: a")))
+    };
+    let policies = write(
+        directory.path(),
+        "in.yaml",
+        String::from_iter((0..10).map(policy)),
+    );
+    let refused = dsictl(&["policy", "import", &policies]).ends(4);
+    shows(
+        &refused.stderr,
+        &["client0", "default/db0", "kubectl get deploy,"],
+    );
+    let pod = "{apiVersion: v1, kind: Pod, metadata: {name: sql, labels: {app: db}}}";
+    let pod = write(directory.path(), "pod.yaml", pod);
+    let imported = dsictl(&["policy", "import", &policies, &pod]).ends(0);
+    shows(&imported.stdout, &["<zone name=\"default.sql\""]);
+}
+
+#[test]
 fn the_input_can_be_larger_than_a_policy() {
     let directory = tempfile::tempdir().unwrap();
     let note = "x".repeat(1 << 18);

@@ -3,27 +3,34 @@
 //! (docs/integrations/network-policy.md).
 //!
 //! ```text
-//! files ─yaml, objects, read─▶ ordered rules (model) ─classes─▶ pods that no selector tells apart
-//!       ─traffic, outside─▶ ports for each pair ─zones─▶ classes that behave alike ─rules, document─▶ XML
+//! files ─yaml, objects, read─▶ ordered rules (model) ─scopes, classes─▶ pods that no selector tells apart
+//!       ─traffic, blocks, outside─▶ ports between them ─zones─▶ names and selectors ─rules, document─▶ XML
 //! ```
 //!
 //! **Invariant.** The document allows no TCP, UDP or SCTP that a translated policy denies, unless a [setting](Settings) asks
-//! for it. Whatever it denies beyond the input is listed as a [`Gap`].
+//! for it. Whatever it denies beyond the input is listed as a [`Gap`], unless the input has workloads and none has the
+//! pod's combination of labels.
 
+mod blocks;
 mod classes;
 mod document;
 pub mod drift;
+mod earlier;
 mod error;
 mod labels;
 mod model;
 mod named;
+mod names;
 mod networks;
 mod objects;
+mod origins;
 mod outside;
 mod partition;
 mod ports;
 mod read;
 mod rules;
+mod scopes;
+mod sets;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -37,6 +44,7 @@ use std::fmt;
 use dsp_schema::analysis::Compiled;
 use serde::Serialize;
 
+use self::{earlier::Earlier, error::Budget};
 pub use self::{error::ImportError, labels::is_namespace_name, settings::Settings, zones::Zone};
 
 /// The maximum total size of all input files, in bytes. A pod takes up to about 40 KiB in kubectl's JSON.
@@ -95,7 +103,7 @@ impl fmt::Display for Gap {
 }
 
 /// Remarks that the user should read along with the generated document.
-#[derive(Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Remarks {
     /// What the NetworkPolicy objects say and the generated policy cannot express.
     pub not_expressed: Vec<Gap>,
@@ -117,49 +125,131 @@ pub struct Imported {
     pub remarks: Remarks,
     /// A complete, valid policy.
     pub document: String,
+    /// The lines that add the new zones to the earlier import; empty unless all its zones remain.
+    #[serde(skip)]
+    additions: String,
 }
 
 /// Translates the policy objects of some files.
 pub fn import(files: &[File], settings: &Settings) -> Result<Imported, ImportError> {
-    translate(files, settings, |_| Ok(()))
+    translate(files, settings, None, |_| Ok(()))
 }
 
-/// Also passes each Pod object to `on_pod`.
+/// Keeps the zones of an `earlier` import where it can. Also passes each Pod object to `on_pod`.
 fn translate(
     files: &[File],
     settings: &Settings,
+    earlier: Option<&Earlier>,
     mut on_pod: impl FnMut(yaml::Field<'_>) -> Result<(), ImportError>,
 ) -> Result<Imported, ImportError> {
     let mut remarks = Remarks::default();
-    let mut others = objects::Others::new(settings, &mut on_pod);
-    let parse = |file| yaml::parse(file, &mut |object, list| others.take(object, list));
-    let documents: Vec<_> = files.iter().map(parse).collect::<Result<_, _>>()?;
-    let objects = objects::find(files, &documents, &mut others, settings, &mut remarks)?;
-    let budget = &mut error::Budget::default();
-    let input = read::all(&objects, others.workloads, settings, &mut remarks, budget)?;
-    let classes = classes::of(&input, &mut remarks, budget)?;
-    let mut traffic = traffic::Traffic::of(&input, &classes, &mut remarks, budget)?;
-    let zones = zones::of(&input, &classes, &traffic, settings, budget)?;
-    let rules = rules::Builder {
+    let mut budget = Budget::default();
+    let input = {
+        let mut others = objects::Others::new(settings, &mut on_pod);
+        let parse = |file| yaml::parse(file, &mut |object, list| others.take(object, list));
+        let documents: Vec<_> = files.iter().map(parse).collect::<Result<_, _>>()?;
+        let objects = objects::find(files, &documents, &mut others, settings, &mut remarks)?;
+        let workloads = others.workloads;
+        read::all(&objects, workloads, settings, &mut remarks, &mut budget)?
+    };
+    let translation = Translation {
+        scopes: scopes::Scopes::of(&input, &mut remarks, &mut budget)?,
         input: &input,
-        classes: &classes,
-        zones: &zones,
-        traffic: &mut traffic,
-        remarks: &mut remarks,
-        budget,
-    }
-    .build(settings)?;
-    let note = "kube-proxy and other system pods are denied net_admin and sys_admin; before you apply the policy, \
-                uncomment the <allow> at its end (see docs/integrations/kubernetes.md#system-pods)";
-    remarks.notes.push(note.to_owned());
-    let document = document::write(&zones, &rules, &mut remarks);
-    check(&document)?;
-    Ok(Imported {
-        policies: input.policies.len(),
-        zones,
+        settings,
+        earlier: earlier.filter(|earlier| earlier.is_by_workloads),
         remarks,
-        document,
-    })
+        budget,
+    };
+    let has_workloads = !input.workloads.is_empty();
+    if earlier.map_or(has_workloads, |earlier| earlier.is_by_workloads) {
+        return translation.run(true);
+    }
+    match translation.run(false) {
+        Err(_) if has_workloads => translation.run(true),
+        Err(error @ (ImportError::TooLarge { .. } | ImportError::DoesNotCompile(_))) => {
+            Err(ImportError::NeedsWorkloads(error.to_string()))
+        }
+        result => result,
+    }
+}
+
+/// An input that has been read.
+struct Translation<'a> {
+    input: &'a model::Input,
+    scopes: scopes::Scopes<'a>,
+    settings: &'a Settings,
+    earlier: Option<&'a Earlier>,
+    remarks: Remarks,
+    budget: Budget,
+}
+
+impl Translation<'_> {
+    /// Makes the zones for the input's workloads, or else for all possible pods.
+    fn run(&self, is_by_workloads: bool) -> Result<Imported, ImportError> {
+        let Self {
+            input,
+            settings,
+            earlier,
+            ..
+        } = *self;
+        let mut remarks = self.remarks.clone();
+        let budget = &mut self.budget.clone();
+        let classes::Classes {
+            all: classes,
+            members,
+            sets,
+        } = if is_by_workloads {
+            classes::existing(input, &self.scopes, earlier, &mut remarks, budget)?
+        } else {
+            classes::possible(input, &self.scopes, budget)?
+        };
+        let mut traffic =
+            traffic::Traffic::of(input, &classes, &members, sets, &mut remarks, budget)?;
+        let mut zones = if is_by_workloads {
+            zones::separate(&classes, earlier)
+        } else {
+            zones::merged(&classes, &mut traffic, settings, budget)?
+        };
+        zones::add_policies(&mut zones, input, &members, &traffic.sets, budget)?;
+        let rules = rules::Builder {
+            input,
+            classes: &classes,
+            zones: &zones,
+            traffic: &mut traffic,
+            remarks: &mut remarks,
+            budget,
+        }
+        .build(settings)?;
+        if !is_by_workloads && zones.len() > rules::MAX_LISTED {
+            let note = "every possible combination of labels has a zone; for only those that exist, add the output of \
+                        `kubectl get deploy,sts,ds,cronjob,pod -A -o yaml` to the input";
+            remarks.notes.push(note.to_owned());
+        }
+        let note = "kube-proxy and other system pods are denied net_admin and sys_admin; before you apply the policy, \
+                    uncomment the <allow> at its end (see docs/integrations/kubernetes.md#system-pods)";
+        remarks.notes.push(note.to_owned());
+        let writer = document::Document {
+            classes: &classes,
+            zones: &zones,
+            rules: &rules,
+            is_by_workloads,
+        };
+        let document = writer.write(&mut remarks);
+        let additions = match earlier {
+            Some(earlier) if earlier.is_within(&zones) => {
+                writer.additions(|zone| !earlier.has(zone))
+            }
+            _ => String::new(),
+        };
+        check(&document)?;
+        Ok(Imported {
+            policies: input.policies.len(),
+            zones,
+            remarks,
+            document,
+            additions,
+        })
+    }
 }
 
 /// Checks that the document compiles. The policy language has limits of its own, such as the length of `k8s_labels`.

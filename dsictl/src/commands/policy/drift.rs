@@ -8,12 +8,9 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{
-    import::{
-        Gap,
-        drift::{Cluster, PodCheck, RunningContainer},
-    },
-    policy::NamedPolicy,
+use dsi_advisor::import::{
+    Gap,
+    drift::{Additions, Cluster, PodCheck, RunningContainer},
 };
 use dsi_engine::text::escape_unprintable;
 use dsi_engine::{ScId, SnId};
@@ -47,6 +44,8 @@ struct Drift<'a> {
     drift: bool,
     #[serde(flatten)]
     difference: DiffReport,
+    #[serde(flatten)]
+    additions: Additions,
     /// `None` if pods were not checked.
     pods: Option<PodCheck>,
     /// The connected nodes that did not list their containers.
@@ -56,8 +55,11 @@ struct Drift<'a> {
 
 impl Report for Drift<'_> {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        self.difference.text(out)?;
-        for line in self.pods.iter().flat_map(PodCheck::lines) {
+        if self.additions.is_empty() || !self.difference.is_empty() {
+            self.difference.text(out)?;
+        }
+        let pods = self.pods.iter().flat_map(PodCheck::lines);
+        for line in self.additions.lines().into_iter().chain(pods) {
             writeln!(out, "{line}")?;
         }
         for node in &self.unanswered {
@@ -74,19 +76,23 @@ impl Report for Drift<'_> {
 /// `dsictl policy drift`
 pub fn drift(arguments: &PolicyDrift, profile: &Path, output: &Output) -> Result<Exit, Failure> {
     let source = &arguments.source;
-    let cluster = Cluster::read(&import::read(&source.files)?, &source.settings())?;
+    let files = import::read(&source.files)?;
     let policy = load_policy::open(arguments.policy.as_deref(), profile)?;
-    let [before, after] = cluster.sections(&policy)?;
+    let cluster = Cluster::read(&files, &source.settings(), &policy)?;
+    drop(files);
+    let additions = cluster.additions();
+    let [before, after] = cluster.sections()?;
     let difference = diff::differs(&before, &after);
     let (pods, unanswered) = match cluster.has_pods() && arguments.policy.is_none() {
-        true => {
-            check_pods(&cluster, &policy, profile).map(|(pods, silent)| (Some(pods), silent))?
-        }
+        true => check_pods(&cluster, profile).map(|(pods, silent)| (Some(pods), silent))?,
         false => Default::default(),
     };
     let report = Drift {
-        drift: !difference.is_empty() || pods.as_ref().is_some_and(PodCheck::has_moved),
+        drift: !difference.is_empty()
+            || !additions.is_empty()
+            || pods.as_ref().is_some_and(PodCheck::has_moved),
         difference,
+        additions,
         pods,
         unanswered,
         not_expressed: &cluster.imported().remarks.not_expressed,
@@ -118,8 +124,7 @@ pub fn drift(arguments: &PolicyDrift, profile: &Path, output: &Output) -> Result
 
 /// Asks every connected node for its containers. Also returns the nodes that did not answer.
 fn check_pods(
-    cluster: &Cluster,
-    policy: &NamedPolicy,
+    cluster: &Cluster<'_>,
     profile: &Path,
 ) -> Result<(PodCheck, BTreeSet<String>), Failure> {
     let session = Session::open(profile)?;
@@ -145,6 +150,6 @@ fn check_pods(
                     .map(|it| RunningContainer::new(it, ScId(zone), node)),
             );
         }
-        Ok((cluster.check_pods(policy, &containers), running.silent))
+        Ok((cluster.check_pods(&containers), running.silent))
     })
 }

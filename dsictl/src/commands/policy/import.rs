@@ -34,7 +34,7 @@ pub struct PolicyImport {
 /// The objects of a cluster, and how to translate them.
 #[derive(Debug, Args)]
 pub struct Source {
-    /// Files with policies and Namespace objects (YAML or JSON); - for standard input
+    /// Files with policies, namespaces and workloads (YAML or JSON); - for standard input
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Namespace of the policies that name none [default: default]

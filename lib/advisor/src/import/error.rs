@@ -40,17 +40,20 @@ pub enum ImportError {
         /// The policy's name.
         policy: String,
     },
-    /// The selectors of a namespace combine in too many ways.
+    /// The zones for all possible pods exceed a limit, for this reason.
+    #[error("the input has no workloads, so every possible pod needs a zone, and {0}")]
+    NeedsWorkloads(String),
+    /// The selectors of a namespace test so many labels that `k8s_labels` cannot exclude them.
     #[error(
-        "the selectors for namespace {namespace} distinguish more than {limit} combinations of labels"
+        "the policies select the pods of the namespace {namespace} by more labels than `k8s_labels` can hold: {labels}"
     )]
-    TooManyCombinations {
-        /// The namespace whose selectors exceed the limit.
+    TooManyLabels {
+        /// The namespace, or `*` for all without zones of their own.
         namespace: String,
-        /// The maximum number of label combinations.
-        limit: usize,
+        /// Some of the labels' keys.
+        labels: String,
     },
-    /// The input exceeds a limit of the import other than that on label combinations.
+    /// The input exceeds another limit of the import.
     #[error("the policies need more than {limit} {what}")]
     TooLarge {
         /// The kind of item that exceeds the limit.
@@ -76,7 +79,7 @@ impl ImportError {
         Some(match self {
             Self::Invalid { .. } => return None,
             Self::NoPolicy => {
-                "export a cluster's policies with `kubectl get networkpolicy,namespace -A -o yaml`"
+                "export a cluster's policies with `kubectl get networkpolicy,namespace,deploy,sts,ds,cronjob,pod -A -o yaml`"
             }
             Self::MayBeForHosts { .. } => {
                 "if `kubectl get hostendpoints` lists none, pass --pods-only '*'; otherwise write the rules for hosts \
@@ -86,8 +89,12 @@ impl ImportError {
                 "pass --cluster-name; the name is `default` unless \
                  `kubectl -n kube-system get configmap cilium-config -o yaml` shows another `cluster-name`"
             }
-            Self::TooManyCombinations { .. } => {
-                "each label that is tested independently doubles the number; select pods by the values of one label"
+            Self::NeedsWorkloads(_) => {
+                "add the output of `kubectl get deploy,sts,ds,cronjob,pod -A -o yaml` as another file; \
+                 then only the labels that exist get zones"
+            }
+            Self::TooManyLabels { .. } => {
+                "select pods by the values of one label, instead of a label for each application"
             }
             Self::TooLarge { .. } | Self::DoesNotCompile(_) => {
                 "import fewer policies, or simplify their selectors and ports"
@@ -96,9 +103,9 @@ impl ImportError {
     }
 }
 
-/// Counts the elementary steps of an import against a limit, because the work grows with the product of selectors,
+/// Counts the elementary steps of an import against a limit, because some inputs need the product of selectors,
 /// namespaces and rules.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Budget(usize);
 
 impl Budget {

@@ -12,6 +12,9 @@ use super::{
 /// The label that holds a namespace's name.
 pub(super) const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
+/// Stands for a label value that is not known, and that no selector is expected to list.
+pub(super) const UNTESTED: &str = "dsi_any_other_value";
+
 /// A Kubernetes label selector: requirements on labels that must all be met.
 pub(super) type Selector = Vec<Requirement>;
 
@@ -20,7 +23,7 @@ pub(super) type Labels = BTreeMap<String, String>;
 /// Checks the key of a label, and returns it as the model spells it.
 type ReadKey = fn(Field<'_>, &str) -> Result<String, ImportError>;
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Requirement {
     pub key: String,
     /// The label must have one of these values. If there are none, the label only has to exist.
@@ -33,6 +36,11 @@ impl Requirement {
     pub(crate) fn accepts(&self, value: Option<&str>) -> bool {
         let is_listed = |value| self.values.is_empty() || self.values.contains(value);
         value.is_some_and(is_listed) != self.negated
+    }
+
+    /// Whether only the listed values meet the requirement.
+    pub(crate) fn lists_values(&self) -> bool {
+        !self.negated && !self.values.is_empty()
     }
 }
 

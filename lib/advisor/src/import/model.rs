@@ -32,7 +32,7 @@ pub(super) struct Input {
 }
 
 /// How a condition is read if DSI cannot test it, such as one on a service account.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Bound {
     /// It matches at most what the original matches, so it is safe for allowing.
     Narrow,
@@ -126,6 +126,13 @@ pub(super) struct Peers<P = Vec<Pods>> {
     pub networks: Vec<IpNet>,
     /// Host names of machines outside, as `names` spells them. Only for a rule that allows egress.
     pub names: Vec<String>,
+}
+
+impl<P> Peers<P> {
+    /// Whether the peers include nodes or networks.
+    pub(crate) fn has_addresses(&self) -> bool {
+        self.anyone || self.nodes || !self.networks.is_empty()
+    }
 }
 
 /// Tiers are evaluated by ascending order, and then by name.

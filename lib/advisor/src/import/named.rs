@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Finds the numbers of named ports. Each pod defines its own, so a name has a number for each class of servers.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::{
     Gap, Remarks,
-    classes::{Class, OTHERS},
+    blocks::Algebra,
+    classes::Class,
     error::{Budget, ImportError},
-    model::{Bound, INGRESS, Input, NamedPort, Rule, effect},
-    ports::{EVERY_PORT, Ports, Range},
+    model::{Bound, Input, NamedPort, Rule, effect},
+    ports::{EVERY_PORT, Ports, PortsId, Range},
+    sets::SetId,
     workload::Workload,
     yaml::quoted,
 };
@@ -25,77 +27,105 @@ impl Workload {
     }
 }
 
-/// The input's pods, by class. Of those with the same named ports, a class has only the first.
-pub(super) struct Servers<'a>(Vec<Vec<&'a Workload>>);
+/// A set of servers, and what a rule says about its ports.
+type Question<'a> = (SetId, Bound, &'a Ports, Vec<(&'a str, &'a [usize])>);
+
+struct Answer {
+    /// The servers, divided by the ports that the rule matches there.
+    parts: Vec<(SetId, PortsId)>,
+    /// For each name, whether any server has it, and why its numbers are not exact.
+    names: Vec<(bool, Option<String>)>,
+}
+
+pub(super) struct Servers<'a> {
+    input: &'a Input,
+    classes: &'a [Class<'a>],
+    /// The input's pods, by class. Of those with the same named ports, a class has only the first.
+    pods: Vec<Vec<&'a Workload>>,
+    answers: HashMap<Question<'a>, Answer>,
+}
 
 impl<'a> Servers<'a> {
-    pub(crate) fn of(
-        input: &'a Input,
-        classes: &[Class<'_>],
-        budget: &mut Budget,
-    ) -> Result<Self, ImportError> {
-        let mut by_class = vec![Vec::new(); classes.len()];
-        let mut namespaces = BTreeMap::<_, Vec<_>>::new();
-        for (index, class) in classes.iter().enumerate() {
-            let cells = class.cells.iter().map(|cell| (index, cell));
-            namespaces.entry(class.namespace).or_default().extend(cells);
+    pub(crate) fn of(input: &'a Input, classes: &'a [Class<'a>]) -> Self {
+        let distinct = |class: &Class<'a>| {
+            let mut seen = HashSet::new();
+            let pods = class.workloads.iter().copied();
+            pods.filter(|pod| seen.insert(&pod.ports)).collect()
+        };
+        Self {
+            input,
+            classes,
+            pods: classes.iter().map(distinct).collect(),
+            answers: HashMap::new(),
         }
-        let is_needed = input.rules.iter().any(|it| !it.named.is_empty());
-        let mut seen = HashSet::new();
-        for server in input.workloads.iter().filter(|_| is_needed) {
-            let own = namespaces.get(&*server.namespace);
-            let cells = own.or(namespaces.get(OTHERS)).map_or(&[][..], |it| it);
-            budget.spend(cells.len())?;
-            if let Some((class, _)) = cells.iter().find(|it| it.1.contains(&server.labels))
-                && seen.insert((*class, &server.ports))
-            {
-                by_class[*class].push(server);
-            }
-        }
-        Ok(Self(by_class))
     }
 
-    /// The ports that a rule matches at each class of its servers, and under `None` at a server that is no pod.
+    /// Divides the servers of a rule by the ports that it matches there. A number beyond the classes is no pod.
     pub(crate) fn ports(
-        &self,
-        (input, members): (&Input, &[Vec<usize>]),
-        rule: &Rule,
+        &mut self,
+        rule: &'a Rule,
+        servers: &[SetId],
+        algebra: &mut Algebra<'_>,
         remarks: &mut Remarks,
-        budget: &mut Budget,
-    ) -> Result<BTreeMap<Option<usize>, Ports>, ImportError> {
-        let peers = &rule.peers;
-        let mut classes: Vec<_> = match (rule.direction, peers.pods) {
-            (INGRESS, _) => members[rule.subject].iter().copied().map(Some).collect(),
-            _ if peers.anyone => (0..self.0.len()).map(Some).collect(),
-            (_, Some(group)) => members[group].iter().copied().map(Some).collect(),
-            (_, None) => Vec::new(),
-        };
-        let has_others = peers.anyone || peers.nodes || !peers.networks.is_empty();
-        classes.extend((rule.direction != INGRESS && has_others).then_some(None));
-        let mut all = BTreeMap::from_iter(classes.iter().map(|it| (*it, rule.ports.clone())));
-        for port in &rule.named {
-            let (mut doubt, mut is_found) = (None, false);
-            for (class, ports) in &mut all {
-                let servers = class.map_or(&[][..], |it| &self.0[it]);
-                budget.spend((1 + servers.len()) * Budget::ALLOCATION)?;
-                let (numbers, why) = numbers(servers, port, rule.bound);
-                is_found |= numbers != Ports::default();
-                doubt = doubt.or(why);
-                *ports = ports.union(&numbers);
+    ) -> Result<Vec<(SetId, PortsId)>, ImportError> {
+        let mut parts = Vec::new();
+        let mut names = vec![(false, None); rule.named.len()];
+        for &set in servers {
+            let named = (rule.named.iter()).map(|port| (&*port.name, &port.protocols[..]));
+            let question = (set, rule.bound, &rule.ports, named.collect());
+            if !self.answers.contains_key(&question) {
+                let answer = self.answer(rule, set, algebra)?;
+                self.answers.insert(question.clone(), answer);
             }
+            let answer = &self.answers[&question];
+            algebra.budget.spend(answer.parts.len())?;
+            parts.extend(&answer.parts);
+            for ((is_found, doubt), (is_here, why)) in names.iter_mut().zip(&answer.names) {
+                *is_found |= is_here;
+                *doubt = doubt.take().or_else(|| why.clone());
+            }
+        }
+        for (port, (is_found, doubt)) in rule.named.iter().zip(names) {
             let name = quoted(&port.name);
             let missing = || format!("no server of the rule defines the port {name}");
             if let Some(what) = doubt.or((!is_found).then(missing)) {
-                let (policy, effect) = (&input.policies[rule.policy], effect(Some(rule.action)));
+                let policy = &self.input.policies[rule.policy];
                 remarks.not_expressed.push(Gap {
                     code: "named-port",
                     location: Some(port.location.clone()),
-                    message: format!("{policy}: {what}, so {effect}"),
+                    message: format!("{policy}: {what}, so {}", effect(Some(rule.action))),
                     help: "use the number, or select only pods that give the name one number",
                 });
             }
         }
-        Ok(all)
+        Ok(parts)
+    }
+
+    fn answer(
+        &self,
+        rule: &Rule,
+        servers: SetId,
+        algebra: &mut Algebra<'_>,
+    ) -> Result<Answer, ImportError> {
+        let mut names = vec![(false, None); rule.named.len()];
+        let mut by_ports = BTreeMap::<_, Vec<usize>>::new();
+        for &class in algebra.sets.get(servers) {
+            let pods = self.pods.get(class).map_or(&[][..], Vec::as_slice);
+            let is_unknown = self.classes.get(class).is_some_and(|own| own.is_unknown);
+            let mut ports = rule.ports.clone();
+            for (port, (is_found, doubt)) in rule.named.iter().zip(&mut names) {
+                (algebra.budget).spend((1 + pods.len()) * Budget::ALLOCATION)?;
+                let (numbers, why) = numbers(pods, port, rule.bound);
+                *is_found |= numbers != Ports::default();
+                *doubt = doubt.take().or(why.filter(|_| !is_unknown));
+                ports = ports.union(&numbers);
+            }
+            let ports = algebra.table.add(ports);
+            by_ports.entry(ports).or_default().push(class);
+        }
+        let part = |(ports, classes)| (algebra.sets.add(classes), ports);
+        let parts = by_ports.into_iter().map(part).collect();
+        Ok(Answer { parts, names })
     }
 }
 

@@ -122,7 +122,9 @@ impl<'a> Object<'a> {
 /// What remains of the objects that are neither a policy nor of a known [`Kind`].
 pub(super) struct Others<'a> {
     pub workloads: Vec<Workload>,
-    /// The number of objects of each kind.
+    /// The errors in the labels of the workloads that are left out.
+    invalid: Vec<String>,
+    /// The number of objects of each kind that are no workloads.
     counts: BTreeMap<String, usize>,
     /// The namespace of objects that name none.
     namespace: &'a str,
@@ -136,6 +138,7 @@ impl<'a> Others<'a> {
     ) -> Self {
         Self {
             workloads: Vec::new(),
+            invalid: Vec::new(),
             counts: BTreeMap::new(),
             namespace: settings.default_namespace(),
             on_pod,
@@ -162,8 +165,11 @@ impl<'a> Others<'a> {
         object: Field<'_>,
         Type { version, kind }: Type<'_>,
     ) -> Result<(), ImportError> {
-        *self.counts.entry(kind.to_owned()).or_default() += 1;
-        (self.workloads).extend(Workload::of(object, kind, self.namespace));
+        match Workload::of(object, kind, self.namespace) {
+            Ok(pods) if pods.is_empty() => *self.counts.entry(kind.to_owned()).or_default() += 1,
+            Ok(pods) => self.workloads.extend(pods),
+            Err(error) => self.invalid.push(error.to_string()),
+        }
         if (version, kind) == ("v1", "Pod") {
             (self.on_pod)(object)?;
         }
@@ -264,6 +270,11 @@ pub(super) fn find<'a>(
         let kinds = finder.others.counts.iter();
         let kinds = some_of(kinds.map(|(kind, count)| format!("{count} {}", quoted(kind))));
         let note = format!("skipped objects of other kinds: {kinds}");
+        finder.remarks.notes.push(note);
+    }
+    if !finder.others.invalid.is_empty() {
+        let errors = some_of(&finder.others.invalid);
+        let note = format!("skipped workloads that Kubernetes would reject: {errors}");
         finder.remarks.notes.push(note);
     }
     if settings.namespace.is_none() && !finder.without_namespace.is_empty() {

@@ -15,9 +15,6 @@ use super::{
     labels::{Labels, Requirement},
 };
 
-/// The maximum number of cells (sets of pods that no selector tells apart) in a namespace.
-const MAX_CELLS: usize = 1024;
-
 /// A numbered condition on a pod, which holds if the pod meets all requirements of any alternative.
 pub(super) struct Predicate<'a> {
     pub id: usize,
@@ -26,7 +23,7 @@ pub(super) struct Predicate<'a> {
 
 /// What a cell's pods have in common about one label.
 #[derive(Clone, Debug)]
-enum Constraint<'a> {
+pub(super) enum Constraint<'a> {
     Is(&'a str),
     /// The pod has the label, with a value other than the listed ones.
     Other(Rc<BTreeSet<&'a str>>),
@@ -43,15 +40,16 @@ pub(super) struct Cell<'a> {
     constraints: BTreeMap<&'a str, Constraint<'a>>,
     /// The labels that the cell's pods have. No two cells of a namespace have the same labels.
     pub labels: Vec<Label<'a>>,
-    /// The numbers of the predicates that hold for the cell's pods, in ascending order.
+    /// The numbers of the predicates that hold for the cell's pods.
     pub matched: Vec<usize>,
 }
 
+/// `None` if there are more cells than `limit`.
 pub(super) fn cells<'a>(
-    namespace: &str,
     predicates: Vec<Predicate<'a>>,
+    limit: usize,
     budget: &mut Budget,
-) -> Result<Vec<Cell<'a>>, ImportError> {
+) -> Result<Option<Vec<Cell<'a>>>, ImportError> {
     let mut cells = Vec::new();
     let mut pending = vec![(Cell::default(), predicates)];
     while let Some((mut cell, mut open)) = pending.pop() {
@@ -66,31 +64,27 @@ pub(super) fn cells<'a>(
             cells.push(cell);
             continue;
         };
-        if cells.len() + pending.len() + branches.len() > MAX_CELLS {
-            return Err(ImportError::TooManyCombinations {
-                namespace: namespace.to_owned(),
-                limit: MAX_CELLS,
-            });
+        if cells.len() + pending.len() + branches.len() > limit {
+            return Ok(None);
         }
         let size = requirements(&open).count() + cell.constraints.len();
         budget.spend(branches.len() * (size * 5 + cell.matched.len()))?;
         for constraint in branches {
-            let (value, label) = match constraint {
-                Constraint::Is(value) => (Some(value), Some((key, Some(value)))),
+            let value = match constraint {
+                Constraint::Is(value) => Some(value),
                 // `*` stands for any other label value, because no selector can list `*`.
-                Constraint::Other(_) => (Some("*"), Some((key, None))),
-                Constraint::Absent | Constraint::Not(_) => (None, None),
+                Constraint::Other(_) => Some("*"),
+                Constraint::Absent | Constraint::Not(_) => None,
             };
             let mut branch = cell.clone();
-            branch.constraints.insert(key, constraint);
-            branch.labels.extend(label);
+            branch.constrain(key, constraint);
             let open = open
                 .iter()
                 .filter_map(|predicate| predicate.given(key, value));
             pending.push((branch, open.collect()));
         }
     }
-    Ok(cells)
+    Ok(Some(cells))
 }
 
 fn requirements<'a>(open: &[Predicate<'a>]) -> impl Iterator<Item = &'a Requirement> {
@@ -151,7 +145,36 @@ impl<'a> Predicate<'a> {
     }
 }
 
-impl Cell<'_> {
+impl<'a> Cell<'a> {
+    /// `constraints` must be in the order of their keys.
+    pub(crate) fn new(
+        constraints: impl IntoIterator<Item = (&'a str, Constraint<'a>)>,
+        matched: Vec<usize>,
+    ) -> Self {
+        let mut cell = Self {
+            matched,
+            ..Self::default()
+        };
+        for (key, constraint) in constraints {
+            cell.constrain(key, constraint);
+        }
+        cell
+    }
+
+    fn constrain(&mut self, key: &'a str, constraint: Constraint<'a>) {
+        match constraint {
+            Constraint::Is(value) => self.labels.push((key, Some(value))),
+            Constraint::Other(_) => self.labels.push((key, None)),
+            Constraint::Absent | Constraint::Not(_) => {}
+        }
+        self.constraints.insert(key, constraint);
+    }
+
+    /// The number of keys that the cell constrains.
+    pub(crate) fn keys(&self) -> usize {
+        self.constraints.len()
+    }
+
     /// Whether a pod with exactly these labels is in the cell.
     pub(crate) fn contains(&self, labels: &Labels) -> bool {
         self.constraints.iter().all(|(key, constraint)| {

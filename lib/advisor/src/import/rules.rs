@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The `<allow>` and `<deny>` rules between the zones. Each pair of peers is in at most one `<allow>`.
+//! The `<allow>` and `<deny>` rules between the zones. Each pair of peers is in at most one `<allow>`, apart from
+//! those for [large](MAX_LISTED) sets of zones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use dsi_engine::image::MAX_PORT_BUCKET_LEN;
 use ipnet::IpNet;
 
 use super::{
@@ -10,23 +12,25 @@ use super::{
     classes::Class,
     error::{Budget, ImportError, at_most},
     model::{Action, EGRESS, INGRESS, Input},
-    networks,
+    origins::Origins,
     ports::{EVERY_PORT, Ports, PortsId, SCTP, TCP, Table, UDP},
     some_of,
     traffic::Traffic,
 };
 
-/// The maximum number of combinations of a client, a server and a port range. The cluster's servers accept a policy
-/// image with about this many entries.
+/// The maximum number of combinations of a client, a server and a port range, apart from those of groups. The cluster's
+/// servers accept a policy image with about this many entries.
 const MAX_ENTRIES: usize = 750_000;
+/// The most zones that a rule lists. More are a group, which is not split into pairs.
+pub(super) const MAX_LISTED: usize = 64;
 /// The maximum number of port ranges that the language allows between two peers.
-const MAX_RANGES: usize = 64;
+const MAX_RANGES: usize = MAX_PORT_BUCKET_LEN as usize / 4;
 /// The maximum number of allowed port ranges within one zone. The `<deny>` of the other ports counts towards the
 /// language's limit too, and has up to two more ranges.
 const MAX_RANGES_WITHIN: usize = (MAX_RANGES - 2) / 2;
 
 /// An item of `from` or `to`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Peer {
     Zone(usize),
     Default,
@@ -44,7 +48,7 @@ impl Peer {
 }
 
 /// An `<allow>` or a `<deny>`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Access {
     /// The rule's clients, sorted in the same order as its servers in `to`.
     pub from: Vec<Peer>,
@@ -53,6 +57,14 @@ pub(super) struct Access {
     pub names: Vec<String>,
     /// The policies that the rule comes from.
     pub policies: String,
+}
+
+impl Access {
+    /// The rule's place in the document.
+    fn order(&self) -> impl Ord {
+        let first = (self.to[0], self.from[0]);
+        (first, &self.names, &self.ports.0, &self.to, &self.from)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +82,14 @@ pub(super) struct Rules {
 
 /// The clients of each server, set of ports and list of host names.
 type Clients = BTreeMap<(Peer, PortsId, Vec<String>), Vec<Peer>>;
+
+/// The traffic between zones.
+struct Between {
+    /// The ports by server and client.
+    pairs: Vec<BTreeMap<usize, PortsId>>,
+    /// The further traffic of large sets of zones.
+    groups: Vec<Access>,
+}
 
 pub(super) struct Builder<'a> {
     pub input: &'a Input,
@@ -89,10 +109,13 @@ impl Builder<'_> {
         let (mut clients, mut denied) = (Clients::new(), Clients::new());
         let (mut entries, mut cut, mut closed) = (0, BTreeSet::new(), Vec::new());
         let mut sctp_entries = rules.from_nodes.len();
-        for (index, zone) in self.zones.iter().enumerate() {
-            for (from, to, mut ports) in self.pairs(index) {
+        let between = self.between()?;
+        for ((index, zone), pairs) in self.zones.iter().enumerate().zip(between.pairs) {
+            for (from, to, mut ports) in self.pairs(index, &pairs) {
                 let table = &mut self.traffic.table;
-                if from == to && ports != PortsId::ALL {
+                // The pods of an unknown zone belong to different applications, so the option does not connect them.
+                if from == to && ports != PortsId::ALL && !self.classes[zone.classes[0]].is_unknown
+                {
                     closed.push(&zone.name);
                     if settings.allow_within_zones {
                         // A `<zone>` implies all but SCTP.
@@ -122,8 +145,10 @@ impl Builder<'_> {
                         .within
                         .extend((others.ranges() > 0).then_some((index, others)));
                 }
-                let is_covered =
-                    from == Peer::Default && rules.from_nodes.binary_search(&to).is_ok();
+                let is_covered = match from {
+                    Peer::Default => rules.from_nodes.binary_search(&to).is_ok(),
+                    _ => from == to && !pairs.contains_key(&index),
+                };
                 if ports != PortsId::NONE && !is_covered {
                     entries += if ports == PortsId::ALL {
                         sctp_entries += 1;
@@ -160,9 +185,74 @@ impl Builder<'_> {
                 "join ports into ranges with `endPort`",
             );
         }
-        rules.allows = self.join(clients, Action::Allow)?;
-        rules.denies = self.join(denied, Action::Deny)?;
+        rules.allows = self.join(clients);
+        rules.allows.extend(between.groups);
+        rules.denies = self.join(denied);
+        let mut origins = Origins::of(self.input, self.zones, self.traffic, self.budget)?;
+        for (list, action) in [
+            (&mut rules.allows, Action::Allow),
+            (&mut rules.denies, Action::Deny),
+        ] {
+            list.sort_by(|a, b| a.order().cmp(&b.order()));
+            for rule in list {
+                rule.policies = origins.policies(rule, action, self.traffic, self.budget)?;
+            }
+        }
         Ok(rules)
+    }
+
+    /// Splits the blocks of traffic into pairs of zones, unless they are large.
+    fn between(&mut self) -> Result<Between, ImportError> {
+        let mut zones_of = vec![Vec::new(); self.classes.len()];
+        for (index, zone) in self.zones.iter().enumerate() {
+            zones_of[zone.classes[0]].push(index);
+        }
+        let Traffic {
+            blocks,
+            sets,
+            table,
+            ..
+        } = &mut *self.traffic;
+        let mut lists = HashMap::new();
+        for set in blocks.keys().flatten() {
+            lists.entry(*set).or_insert_with(|| {
+                let zones = sets.get(*set).iter().flat_map(|class| &zones_of[*class]);
+                let mut zones: Vec<usize> = zones.copied().collect();
+                zones.sort_unstable();
+                zones
+            });
+        }
+        let mut pairs = vec![BTreeMap::new(); self.zones.len()];
+        let mut groups = Vec::new();
+        for (ends, ports) in &*blocks {
+            let [clients, servers] = ends.map(|set| &lists[&set]);
+            if clients.is_empty() || servers.is_empty() {
+                continue;
+            }
+            if clients.len().max(servers.len()) > MAX_LISTED
+                && table.get(*ports).ranges() <= MAX_RANGES_WITHIN
+            {
+                self.budget.spend((clients.len() + servers.len()) * 5)?;
+                let ports = table.ignoring_ping(*ports);
+                groups.push(Access {
+                    from: clients.iter().copied().map(Peer::Zone).collect(),
+                    to: servers.iter().copied().map(Peer::Zone).collect(),
+                    ports: table.get(ports).clone(),
+                    names: Vec::new(),
+                    policies: String::new(),
+                });
+                continue;
+            }
+            self.budget.spend(clients.len() * servers.len() * 5)?;
+            for server in servers {
+                for client in clients {
+                    let pair = pairs[*server].entry(*client).or_insert(PortsId::NONE);
+                    let both = table.union(*pair, *ports, self.budget)?;
+                    *pair = table.ignoring_ping(both);
+                }
+            }
+        }
+        Ok(Between { pairs, groups })
     }
 
     /// Adds a zone's host names, and the networks that it is denied. Returns the number of their entries.
@@ -213,39 +303,32 @@ impl Builder<'_> {
     }
 
     /// Makes one rule for all servers that have the same clients, ports and names.
-    fn join(&mut self, clients: Clients, action: Action) -> Result<Vec<Access>, ImportError> {
+    fn join(&self, clients: Clients) -> Vec<Access> {
         let mut servers = BTreeMap::<_, Vec<Peer>>::new();
         for ((to, ports, names), mut from) in clients {
             from.sort_unstable();
             servers.entry((from, ports, names)).or_default().push(to);
         }
-        let mut rules = Vec::new();
-        for ((from, ports, names), to) in servers {
-            let mut rule = Access {
-                from,
-                to,
-                ports: self.traffic.table.get(ports).clone(),
-                names,
-                policies: String::new(),
-            };
-            rule.policies = self.policies(&rule, ports, action)?;
-            rules.push(rule);
-        }
-        rules.sort_by(|a, b| {
-            (a.to[0], a.from[0], &a.names, &a.ports.0)
-                .cmp(&(b.to[0], b.from[0], &b.names, &b.ports.0))
-        });
-        Ok(rules)
+        let rule = |((from, ports, names), to)| Access {
+            from,
+            to,
+            ports: self.traffic.table.get(ports).clone(),
+            names,
+            policies: String::new(),
+        };
+        servers.into_iter().map(rule).collect()
     }
 
-    /// The traffic from every peer to a zone, and from the zone to peers that are not pods.
-    fn pairs(&mut self, index: usize) -> Vec<(Peer, Peer, PortsId)> {
+    /// The traffic to a zone from itself, from its `clients` and from peers that are not pods, and from it to those.
+    fn pairs(
+        &mut self,
+        index: usize,
+        clients: &BTreeMap<usize, PortsId>,
+    ) -> Vec<(Peer, Peer, PortsId)> {
         let (own, class) = (Peer::Zone(index), self.zones[index].classes[0]);
-        let ports = |client: &Zone| self.traffic.between[client.classes[0]][class];
-        let clients = self.zones.iter().enumerate();
-        let mut pairs: Vec<_> = clients
-            .map(|(client, zone)| (Peer::Zone(client), own, ports(zone)))
-            .collect();
+        let mut pairs = vec![(own, own, self.traffic.within[class])];
+        let others = clients.iter().filter(|(client, _)| **client != index);
+        pairs.extend(others.map(|(client, ports)| (Peer::Zone(*client), own, *ports)));
         for (direction, external) in self.traffic.external[class].iter().enumerate() {
             let outside = &external.outside;
             let anyone = [
@@ -314,81 +397,6 @@ impl Builder<'_> {
             message,
             help,
         });
-    }
-
-    /// The policies with a rule that has this action for some of the traffic of `access`.
-    fn policies(
-        &mut self,
-        access: &Access,
-        ports: PortsId,
-        action: Action,
-    ) -> Result<String, ImportError> {
-        let (from, to) = (&access.from, &access.to);
-        let classes = |peers: &[Peer]| -> BTreeSet<usize> {
-            let zones = peers.iter().filter_map(Peer::zone);
-            zones
-                .flat_map(|it| &self.zones[it].classes)
-                .copied()
-                .collect()
-        };
-        let (clients, servers) = (classes(from), classes(to));
-        self.budget.spend((clients.len() + servers.len()) * 5)?;
-        let mut names = BTreeSet::new();
-        for (direction, own, others, peers) in [
-            (INGRESS, &servers, &clients, from),
-            (EGRESS, &clients, &servers, to),
-        ] {
-            let groups = || own.iter().flat_map(|class| &self.classes[*class].groups);
-            let groups = || groups().filter(|it| self.input.groups[**it].is_subject);
-            self.budget.spend(groups().count() * 3 + peers.len())?;
-            let addresses = peers.iter().flat_map(|peer| match peer {
-                Peer::Network(network) => std::slice::from_ref(network),
-                Peer::Outside => &networks::EVERYTHING,
-                _ => &[],
-            });
-            let addresses: BTreeSet<IpNet> = addresses.copied().collect();
-            for group in groups().collect::<BTreeSet<_>>() {
-                for &index in &self.traffic.rules_of[*group] {
-                    let rule = &self.input.rules[index];
-                    let pods = rule
-                        .peers
-                        .pods
-                        .map_or(&[][..], |it| &self.traffic.members[it]);
-                    let (listed, hosts) = (&rule.peers.networks, &rule.peers.names);
-                    self.budget
-                        .spend(1 + pods.len() + listed.len() + hosts.len())?;
-                    let has_network = |it: &IpNet| {
-                        addresses
-                            .range(it..)
-                            .next()
-                            .is_some_and(|first| it.contains(first))
-                    };
-                    let has_peer = match access.names.is_empty() {
-                        true => {
-                            rule.peers.anyone && !rule.rank.is_last
-                                || rule.peers.nodes && peers.binary_search(&Peer::Default).is_ok()
-                                || pods.iter().any(|class| others.contains(class))
-                                || listed.iter().any(has_network)
-                        }
-                        false => hosts
-                            .iter()
-                            .any(|it| access.names.binary_search(it).is_ok()),
-                    };
-                    let matched = self.traffic.rule_ports[index];
-                    if (rule.direction, rule.action) == (direction, action)
-                        && has_peer
-                        && self
-                            .traffic
-                            .table
-                            .intersection(matched, ports, self.budget)?
-                            != PortsId::NONE
-                    {
-                        names.insert(&self.input.policies[rule.policy]);
-                    }
-                }
-            }
-        }
-        Ok(some_of(names))
     }
 }
 

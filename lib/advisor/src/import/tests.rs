@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of the import: examples, bad input and limits here and in [`refusals`] and [`hosts`], the output of tools in
-//! [`printed`], tables of verdicts in [`cases`], and generated clusters in [`agreement`] and [`order`].
+//! [`printed`], inputs with [`workloads`], tables of verdicts in [`cases`], and generated clusters in [`agreement`] and [`order`].
 
 mod agreement;
 mod cases;
@@ -11,6 +11,7 @@ mod hosts;
 mod order;
 mod printed;
 mod refusals;
+mod workloads;
 
 use dsp_schema::analysis::Compiled;
 
@@ -44,8 +45,8 @@ fn warnings(text: &str) -> Vec<&'static str> {
 
 /// Runs a comparison for each seed. It returns the numbers of denied and of allowed connections that agree, and neither
 /// may be rare.
-fn compare_generated(compare: fn(u64) -> [usize; 2]) {
-    let cases = std::env::var("DSI_IMPORT_CASES").map_or(200, |cases| cases.parse().unwrap());
+fn compare_generated(cases: u64, compare: fn(u64) -> [usize; 2]) {
+    let cases = std::env::var("DSI_IMPORT_CASES").map_or(cases, |cases| cases.parse().unwrap());
     let [denied, allowed] = (0..cases)
         .map(compare)
         .fold([0, 0], |sum, one| [sum[0] + one[0], sum[1] + one[1]]);
@@ -324,7 +325,7 @@ fn ports_beyond_the_limit_of_the_language_are_listed() {
             .map(|n| format!("{{port: {}}},", 2 * n))
             .collect::<String>()
     };
-    for (client, most) in [("web", 64), ("db", 31)] {
+    for (client, most) in [("web", 1024), ("db", 511)] {
         let is_cut = |count| {
             codes(&translate(&accepts("db", client, &ports(count)))).contains(&"too-many-ports")
         };
@@ -527,9 +528,10 @@ fn independent_labels_multiply_up_to_a_limit_but_alternatives_do_not() {
         .iter()
         .enumerate()
         .map(|(n, peer)| policy(&format!("shop/p{n}"), peer));
-    assert_eq!(
-        error(&policies.collect::<String>()),
-        "the selectors for namespace shop distinguish more than 1024 combinations of labels"
+    let message = error(&policies.collect::<String>());
+    assert!(
+        message.contains("more than 1024 combinations of labels in the namespace shop"),
+        "{message}"
     );
     let namespaces = (0..4096).map(|n| policy(&format!("n{n}/a"), "{}"));
     assert!(error(&namespaces.collect::<String>()).contains("more than 4096 combinations"));

@@ -1,18 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Merges the classes of a namespace that behave alike into zones, and gives each a name, a ScID and workloads.
+//! Makes zones of the classes of pods, and gives each a name, a ScID and workloads.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use dsp_schema::MAX_NAME;
 use serde::Serialize;
 
 use super::{
     Settings,
-    classes::{Class, OTHERS},
+    classes::Class,
+    earlier::Earlier,
     error::{Budget, ImportError},
-    model::Input,
-    partition::{self, Cell},
+    model::{Bound, Input},
+    names::{self, Names},
+    partition,
     ports::PortsId,
+    sets::{SetId, Sets},
     traffic::Traffic,
 };
 
@@ -22,7 +24,7 @@ const SCIDS: std::ops::Range<u32> = 100_000_000..1_000_000_000;
 /// A zone of an imported policy.
 #[derive(Debug, Serialize)]
 pub struct Zone {
-    /// The zone's name, derived from its namespace and labels.
+    /// The zone's name, derived from its namespace and its workloads or labels.
     pub name: String,
     /// The zone's ScID, a hash of its selectors.
     pub scid: u32,
@@ -32,23 +34,72 @@ pub struct Zone {
     pub labels: Vec<String>,
     /// The policies that select any of the zone's pods, as `NAMESPACE/NAME` or `NAME`.
     pub policies: BTreeSet<String>,
+    /// The input's workloads in the zone, as `KIND NAMESPACE/NAME`. The text is not trusted.
+    pub workloads: BTreeSet<String>,
     /// The classes of pods in the zone. The first class represents all of them.
     #[serde(skip)]
     pub(super) classes: Vec<usize>,
 }
 
-pub(super) fn of(
-    input: &Input,
+/// One zone for each class, which has one cell. So a zone's selector and ScID depend on no other workload.
+pub(super) fn separate(classes: &[Class<'_>], earlier: Option<&Earlier>) -> Vec<Zone> {
+    let mut zones = Vec::new();
+    let mut stems = Vec::new();
+    let mut scids = HashSet::new();
+    for members in classes.chunk_by(|a, b| a.namespace == b.namespace) {
+        stems.extend(names::by_workloads(members));
+        for (position, class) in members.iter().enumerate() {
+            let mut selector = class.cells[0].selector(true);
+            let scid = unique_scid(class.namespace, &selector, &mut scids);
+            // The last class has all pods that no other has.
+            if position == members.len() - 1 {
+                selector.clear();
+            }
+            let workloads = class.representatives().map(|workload| {
+                let owner = &workload.owner;
+                format!("{} {}/{}", owner.kind, workload.namespace, owner.name)
+            });
+            zones.push(Zone {
+                name: String::new(),
+                scid,
+                namespace: class.namespace.to_owned(),
+                labels: vec![selector],
+                policies: BTreeSet::new(),
+                workloads: workloads.collect(),
+                classes: vec![zones.len()],
+            });
+        }
+    }
+    let mut names = Names::default();
+    for zone in &mut zones {
+        if let Some(name) = earlier.and_then(|earlier| earlier.names.get(&zone.scid)) {
+            names.reserve(name);
+            zone.name.clone_from(name);
+        }
+    }
+    // The zones without labels come first, so that no workload takes their names.
+    let mut unnamed = Vec::from_iter(zones.iter_mut().zip(stems));
+    unnamed.retain(|(zone, _)| zone.name.is_empty());
+    unnamed.sort_by_key(|(zone, _)| !classes[zone.classes[0]].cells[0].labels.is_empty());
+    for (zone, stem) in unnamed {
+        zone.name = names.unique(&zone.namespace, &stem);
+    }
+    zones
+}
+
+/// One zone for the classes of a namespace that behave alike.
+pub(super) fn merged(
     classes: &[Class<'_>],
-    traffic: &Traffic,
+    traffic: &mut Traffic,
     settings: &Settings,
     budget: &mut Budget,
 ) -> Result<Vec<Zone>, ImportError> {
-    let (mut zones, mut names, mut scids) = (Vec::new(), HashSet::new(), HashSet::new());
+    let (mut zones, mut names, mut scids) = (Vec::new(), Names::default(), HashSet::new());
+    let between = traffic.matrix(budget)?;
     let indexes: Vec<usize> = (0..classes.len()).collect();
     for members in indexes.chunk_by(|a, b| classes[*a].namespace == classes[*b].namespace) {
         let namespace = classes[members[0]].namespace;
-        let mut groups: Vec<_> = (merge(members, traffic, settings).into_iter())
+        let mut groups: Vec<_> = (merge(members, &between, traffic, settings).into_iter())
             .flat_map(|group| {
                 let mut cells: Vec<_> = group
                     .iter()
@@ -66,21 +117,19 @@ pub(super) fn of(
             })
             .collect();
         groups.sort_by_key(|(_, cells)| (cells[0].labels.is_empty(), &cells[0].labels));
+        let is_alone = groups.len() == 1;
         let mut placed = Vec::new();
         for (group, cells) in &groups {
             placed.extend(cells.iter().map(|cell| (zones.len(), *cell)));
-            let policies = || {
-                group
-                    .iter()
-                    .flat_map(|class| classes[*class].policies(input))
-            };
-            budget.spend(policies().count() * Budget::ALLOCATION)?;
+            let selectors = cells.iter().filter(|_| !is_alone);
+            let selectors: Vec<_> = selectors.map(|cell| cell.selector(true)).collect();
             zones.push(Zone {
-                name: name(namespace, cells, groups.len() == 1, &mut names),
-                scid: scid(namespace, cells, groups.len() == 1, &mut scids),
+                name: names.unique(namespace, &names::by_labels(cells, is_alone)),
+                scid: unique_scid(namespace, &selectors.join(" "), &mut scids),
                 namespace: namespace.to_owned(),
                 labels: Vec::new(),
-                policies: policies().cloned().collect(),
+                policies: BTreeSet::new(),
+                workloads: BTreeSet::new(),
                 classes: group.clone(),
             });
         }
@@ -91,84 +140,64 @@ pub(super) fn of(
     Ok(zones)
 }
 
+/// Gives each zone the policies that select it. `members` has the classes of each group.
+pub(super) fn add_policies(
+    zones: &mut [Zone],
+    input: &Input,
+    members: &[[Vec<SetId>; 2]],
+    sets: &Sets,
+    budget: &mut Budget,
+) -> Result<(), ImportError> {
+    let mut policies = HashMap::<usize, Vec<&String>>::new();
+    for (group, members) in input.groups.iter().zip(members) {
+        for set in (members[Bound::Narrow as usize].iter()).filter(|_| group.is_subject) {
+            budget.spend(sets.get(*set).len() * 3)?;
+            for class in sets.get(*set) {
+                let policy = &input.policies[group.policy];
+                policies.entry(*class).or_default().push(policy);
+            }
+        }
+    }
+    for zone in zones {
+        let own = zone.classes.iter().filter_map(|class| policies.get(class));
+        budget.spend(own.clone().flatten().count() * Budget::ALLOCATION)?;
+        zone.policies = own.flatten().copied().cloned().collect();
+    }
+    Ok(())
+}
+
 /// Whether `allow_within_zones` allows more traffic among a class's pods than the NetworkPolicies do. The zone of such
 /// a class must have only one cell of pods.
 fn is_opened(class: usize, traffic: &Traffic, settings: &Settings) -> bool {
-    settings.allow_within_zones && traffic.between[class][class] != PortsId::ALL
+    settings.allow_within_zones && traffic.within[class] != PortsId::ALL
 }
 
 /// Groups the classes of pods that are allowed the same traffic with every peer.
-fn merge(classes: &[usize], traffic: &Traffic, settings: &Settings) -> Vec<Vec<usize>> {
+fn merge(
+    classes: &[usize],
+    between: &[Vec<PortsId>],
+    traffic: &Traffic,
+    settings: &Settings,
+) -> Vec<Vec<usize>> {
     let mut groups = HashMap::<_, Vec<usize>>::new();
     for &class in classes {
-        let outgoing = &traffic.between[class];
-        let incoming: Vec<_> = traffic.between.iter().map(|row| row[class]).collect();
+        let incoming: Vec<_> = between.iter().map(|row| row[class]).collect();
         let apart = is_opened(class, traffic, settings).then_some(class);
-        let key = (outgoing, incoming, &traffic.external[class], apart);
+        let key = (&between[class], incoming, &traffic.external[class], apart);
         groups.entry(key).or_default().push(class);
     }
     groups.into_values().collect()
 }
 
-/// A zone name of the form `NAMESPACE.VALUES`. `cells` begins with those that have the fewest labels.
-fn name(
-    namespace: &str,
-    cells: &[&Cell<'_>],
-    is_alone: bool,
-    taken: &mut HashSet<String>,
-) -> String {
-    let simplest = cells
-        .iter()
-        .take_while(|cell| cell.labels.len() == cells[0].labels.len());
-    let words: Vec<String> = simplest.map(|cell| words(cell)).collect();
-    let pods = match &words[..] {
-        _ if is_alone => "pods".to_owned(),
-        [one] if one.is_empty() => "other".to_owned(),
-        [first, _, _, _, ..] => format!("{first}_etc"),
-        few => few.join("_or_"),
-    };
-    let mut stem = match namespace {
-        OTHERS => format!("other_namespaces.{pods}"),
-        _ if namespace.starts_with(|c: char| c.is_ascii_digit()) => format!("_{namespace}.{pods}"),
-        _ => format!("{namespace}.{pods}"),
-    };
-    // The zone name is ASCII, so it can be cut anywhere. Leave room for a numeric suffix.
-    stem.truncate(MAX_NAME - 5);
-    let mut name = stem.clone();
-    for number in 2.. {
-        if taken.insert(name.clone()) {
-            break;
-        }
-        name = format!("{stem}-{number}");
-    }
-    name
-}
-
-/// The words for a zone's name: the values of a cell's pod labels, or a label's key where its value says little.
-fn words(cell: &Cell<'_>) -> String {
-    let mut words = Vec::new();
-    for (key, value) in &cell.labels {
-        let key = key.rsplit('/').next().unwrap_or(key);
-        let word = match value.unwrap_or_default() {
-            "" | "true" | "yes" => key.to_owned(),
-            value @ ("false" | "no") => format!("{key}-{value}"),
-            value if value.starts_with(|c: char| c.is_ascii_digit()) => format!("{key}-{value}"),
-            value => value.to_owned(),
-        };
-        if !words.contains(&word) {
-            words.push(word);
-        }
-    }
-    words.join(".")
+/// The ScID of a zone whose access is right, or too little, for every pod of a namespace.
+pub(super) fn scid_for_all(namespace: &str) -> u32 {
+    unique_scid(namespace, "", &mut HashSet::new())
 }
 
 /// A running pod keeps its ScID, so the next import must not give that number to other pods, as sequential numbering
-/// would. The ScID is therefore a hash (FNV-1a) of the exact selectors of all the zone's cells, or of the namespace
-/// if the zone covers all of it.
-fn scid(namespace: &str, cells: &[&Cell<'_>], is_alone: bool, taken: &mut HashSet<u32>) -> u32 {
-    let cells = cells.iter().filter(|_| !is_alone);
-    let selectors: Vec<_> = cells.map(|cell| cell.selector(true)).collect();
-    let text = format!("{namespace}/{}", selectors.join(" "));
+/// would. The ScID is therefore a hash (FNV-1a) of the namespace and the exact selectors of all the zone's cells.
+fn unique_scid(namespace: &str, selectors: &str, taken: &mut HashSet<u32>) -> u32 {
+    let text = format!("{namespace}/{selectors}");
     let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     let mut hash = text.bytes().fold(0x811c_9dc5, step);
     loop {

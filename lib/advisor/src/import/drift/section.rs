@@ -9,18 +9,22 @@ use roxmltree::{Document, Node};
 use crate::{
     import::{
         ImportError, Location,
-        document::{SECTION_END, SECTION_START},
+        document::{BY_WORKLOADS, SECTION_END, SECTION_START},
+        earlier::Earlier,
     },
     policy::NamedPolicy,
 };
 
 /// The zones, pod selectors and network rules of a policy's imported section.
+#[derive(Clone)]
 pub(super) struct Section<'a> {
     name: &'a str,
     /// The items of the policy's `resolvers`.
     pub resolvers: Vec<String>,
     /// The elements, each in its original line, so that reports point into the policy.
-    body: String,
+    pub body: String,
+    /// The zones, for the next import.
+    pub zones: Earlier,
 }
 
 impl<'a> Section<'a> {
@@ -55,13 +59,17 @@ impl<'a> Section<'a> {
             source: &text,
             position: 0,
             text: String::new(),
+            zones: Earlier::default(),
         };
+        copy.zones.is_by_workloads =
+            (section[0].text()).is_some_and(|text| text.contains(BY_WORKLOADS));
         section.iter().for_each(|node| copy.element(*node));
         let resolvers = root.attribute("resolvers").unwrap_or_default();
         Ok(Self {
             name,
             resolvers: resolvers.split_whitespace().map(str::to_owned).collect(),
             body: copy.text,
+            zones: copy.zones,
         })
     }
 
@@ -97,6 +105,7 @@ struct Excerpt<'a> {
     source: &'a str,
     position: usize,
     text: String,
+    zones: Earlier,
 }
 
 impl Excerpt<'_> {
@@ -109,11 +118,17 @@ impl Excerpt<'_> {
                     ["name", "ScID"].map(|it| node.attribute(it).unwrap_or_default());
                 self.copy(node.range().start..node.range().start);
                 self.text += &format!("<zone name=\"{name}\" ScID=\"{scid}\">");
+                (self.zones.names).extend(scid.parse().map(|scid| (scid, name.to_owned())));
                 for workload in node
                     .children()
                     .filter(|it| it.has_attribute("k8s_namespace"))
                 {
                     self.copy(workload.range());
+                    if let Some(namespace) = workload.attribute("k8s_namespace")
+                        && let Some(labels) = workload.attribute("k8s_labels")
+                    {
+                        self.zones.add_pod(namespace, labels);
+                    }
                 }
                 self.text += "</zone>";
             }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Compares the engine's verdicts under imported policies with those of the independent evaluator.
 
+use std::collections::BTreeSet;
+
 use dsi_engine::Peer;
 use dsp_schema::analysis::Compiled;
 use fastrand::Rng;
@@ -9,40 +11,101 @@ use super::{
     compare_generated, compile,
     engine::{self, End},
     evaluator::{Connection, Endpoint, Host},
-    generator::{self, PORTS},
+    generator::{self, Case, PORTS},
     run,
 };
-use crate::import::Settings;
+use crate::{
+    import::{File, Imported, Settings, document::SECTION_END, drift::Cluster},
+    policy::NamedPolicy,
+};
 
-fn end(compiled: &Compiled, endpoint: &Endpoint) -> End<'static> {
+/// `None` for a pod that cannot start.
+fn end(compiled: &Compiled, endpoint: &Endpoint) -> Option<End<'static>> {
     let peer = match &endpoint.host {
         Host::External => Peer::OUTSIDE,
         Host::Node(node) => engine::node(*node),
         Host::Pod(pod) => {
             let labels: Vec<_> = pod.labels.iter().map(|(key, it)| (&**key, &**it)).collect();
-            engine::pod(compiled, &pod.namespace, &labels, pod.node)
+            engine::started_pod(compiled, &pod.namespace, &labels, pod.node)?
         }
     };
-    End {
+    Some(End {
         peer,
         address: endpoint.address,
         name: None,
+    })
+}
+
+/// A random cluster and the options of its import.
+struct Trial {
+    seed: u64,
+    rng: Rng,
+    case: Case,
+    options: Settings,
+    /// The endpoints that are pods and whose verdicts may be stricter, because the input has only other workloads.
+    unknown: BTreeSet<usize>,
+    /// Whether such a pod may share the zone of another application, or fail to start.
+    is_lenient: bool,
+}
+
+impl Trial {
+    fn new(seed: u64) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        Self {
+            seed,
+            case: generator::case(&mut rng),
+            options: Settings {
+                allow_from_nodes: rng.u8(..4) == 0,
+                allow_within_zones: rng.u8(..4) == 0,
+                ..Settings::default()
+            },
+            rng,
+            unknown: BTreeSet::new(),
+            is_lenient: false,
+        }
+    }
+
+    /// The input has about half of the pods. All give the named port one number, which no import could know otherwise.
+    fn with_workloads(seed: u64) -> Self {
+        let mut trial = Self::new(seed);
+        if seed.is_multiple_of(3) {
+            trial.is_lenient = trial.case.pad(&mut trial.rng);
+        }
+        for (number, endpoint) in trial.case.endpoints.iter_mut().enumerate() {
+            if let Host::Pod(pod) = &mut endpoint.host {
+                pod.http = 80;
+                trial.unknown.extend(trial.rng.bool().then_some(number));
+            }
+        }
+        trial
+    }
+
+    fn import(&self, text: &str) -> Imported {
+        run(text, &self.options)
+            .unwrap_or_else(|error| panic!("seed {}: {error}\n{text}", self.seed))
+    }
+
+    fn import_known(&self) -> Imported {
+        self.import(
+            &self
+                .case
+                .with_pods(|number| !self.unknown.contains(&number)),
+        )
     }
 }
 
-/// Compares the engine's verdicts with the evaluator's for one random cluster. Returns how many denied and how many
-/// allowed connections had to agree and did.
-fn compare(seed: u64) -> [usize; 2] {
-    let rng = &mut Rng::with_seed(seed);
-    let case = generator::case(rng);
-    let options = Settings {
-        allow_from_nodes: rng.u8(..4) == 0,
-        allow_within_zones: rng.u8(..4) == 0,
-        ..Settings::default()
-    };
-    let imported = run(&case.text, &options)
-        .unwrap_or_else(|error| panic!("seed {seed}: {error}\n{}", case.text));
-    let compiled = compile(&imported);
+/// Compares the engine's verdicts with the evaluator's. Returns how many denied and how many allowed connections had to
+/// agree and did.
+fn compare(trial: Trial, imported: &Imported) -> [usize; 2] {
+    let Trial {
+        seed,
+        mut rng,
+        case,
+        options,
+        unknown,
+        is_lenient,
+    } = trial;
+    let compiled = compile(imported);
     let policy = compiled.policy();
     let listed = |code| {
         imported
@@ -52,15 +115,21 @@ fn compare(seed: u64) -> [usize; 2] {
             .any(|gap| gap.code == code)
     };
     let is_widened = !imported.remarks.widened.is_empty();
-    let ends: Vec<_> = case
-        .endpoints
-        .iter()
-        .map(|it| (it, end(&compiled, it)))
-        .collect();
+    let mut ends = Vec::new();
+    for (number, endpoint) in case.endpoints.iter().enumerate() {
+        let is_known = !unknown.contains(&number);
+        let end = end(&compiled, endpoint);
+        assert!(
+            end.is_some() || is_lenient && !is_known,
+            "seed {seed}: {endpoint:?} cannot start"
+        );
+        ends.extend(end.map(|end| (endpoint, end, is_known)));
+    }
     let mut equal = [0, 0];
-    for (&(from, source), &(to, target)) in
+    for (&(from, source, knows_client), &(to, target, knows_server)) in
         ends.iter().flat_map(|a| ends.iter().map(move |b| (a, b)))
     {
+        let is_known = knows_client && knows_server;
         let (client, server) = (source.peer, target.peer);
         if client == Peer::OUTSIDE && server == Peer::OUTSIDE {
             continue;
@@ -77,8 +146,11 @@ fn compare(seed: u64) -> [usize; 2] {
                 || options.allow_within_zones
                     && between_pods
                     && client.scid == server.scid
-                    && (listed("namespace-labels") || !case.cluster.tells_apart([from, to])));
-        let may_be_narrower = from == to && listed("localhost")
+                    && (listed("namespace-labels")
+                        || is_lenient && !is_known
+                        || !case.cluster.tells_apart([from, to])));
+        let may_be_narrower = !is_known
+            || from == to && listed("localhost")
             || own_node && listed("own-node")
             || between_pods && listed("namespace-labels")
             || is_internal && listed("cluster-addresses");
@@ -113,5 +185,55 @@ fn compare(seed: u64) -> [usize; 2] {
 
 #[test]
 fn imported_policies_agree_with_the_evaluator() {
-    compare_generated(compare);
+    compare_generated(200, |seed| {
+        let trial = Trial::new(seed);
+        let imported = trial.import(&trial.case.text);
+        compare(trial, &imported)
+    });
+}
+
+#[test]
+fn known_pods_get_their_verdicts_and_others_never_more() {
+    compare_generated(60, |seed| {
+        let trial = Trial::with_workloads(seed);
+        let imported = trial.import_known();
+        compare(trial, &imported)
+    });
+}
+
+#[test]
+fn the_lines_from_drift_give_new_pods_their_verdicts() {
+    compare_generated(20, |seed| {
+        let mut trial = Trial::with_workloads(seed);
+        let earlier = trial.import_known().document;
+        // The earlier pods must keep their zones when they are gone. Only they could give a named port its number.
+        let has_named_port = trial.case.text.contains("http");
+        let is_present = |number| has_named_port || trial.unknown.contains(&number);
+        let text = trial.case.with_pods(is_present);
+        let files = [File {
+            name: "in.yaml".to_owned(),
+            bytes: text.into_bytes(),
+        }];
+        let additions = |source: &str| {
+            let model = dsp_schema::Policy::parse("p.xml", source.as_bytes()).unwrap();
+            let policy = NamedPolicy::of("p.xml", source.into(), model).unwrap();
+            let cluster = Cluster::read(&files, &trial.options, &policy).unwrap();
+            let lines = cluster.imported().additions.clone();
+            assert_eq!(
+                lines.is_empty(),
+                cluster.additions().is_empty(),
+                "seed {seed}"
+            );
+            lines
+        };
+        let end = format!("<!-- {SECTION_END}");
+        let document = earlier.replace(&end, &(additions(&earlier) + &end));
+        assert_eq!(additions(&document), "", "seed {seed}");
+        trial.unknown.clear();
+        let imported = Imported {
+            document,
+            ..trial.import_known()
+        };
+        compare(trial, &imported)
+    });
 }

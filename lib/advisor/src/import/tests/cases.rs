@@ -3,7 +3,7 @@
 //!
 //! Each case has the same cluster: the namespaces `w` to `z` with the label `ns`, each with the pods `a` to `c` with the
 //! label `pod`. The pod `y/b` has the address 10.244.3.2, and so on, and the node has 172.18.0.2. Its name is `default`,
-//! and it has no host endpoints.
+//! and it has no host endpoints. A case whose input has no pods runs a second time with all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ struct Case {
     labels: BTreeMap<String, BTreeMap<String, String>>,
     /// Each `spec`, under `KIND [NAMESPACE/]NAME [KEY=VALUE]`.
     objects: BTreeMap<String, Value>,
-    /// The named ports of the pods, as `NAME=PROTOCOL/PORT`, by a list of pods. Only with these does the input have pods.
+    /// The named ports of the pods, as `NAME=PROTOCOL/PORT`, by a list of pods. Only with these does the input need pods.
     #[serde(default)]
     ports: BTreeMap<String, Vec<String>>,
     /// Lines of `allow|deny CLIENTS SERVERS PROTOCOL/PORT...`. A later line overrides an earlier one.
@@ -61,14 +61,20 @@ impl Case {
         labels
     }
 
-    fn input(&self, api: Api) -> String {
+    fn input(&self, api: Api, has_all_pods: bool) -> String {
         let namespace = |name: &str| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": self.labels(name, "ns", name)}});
         let mut items: Vec<_> = NAMESPACES
             .into_iter()
             .chain(["kube-system"])
             .map(namespace)
             .collect();
-        for (pods, ports) in &self.ports {
+        let without_ports = BTreeMap::from([(NAMESPACES.join(","), Vec::new())]);
+        let pods = if has_all_pods {
+            &without_ports
+        } else {
+            &self.ports
+        };
+        for (pods, ports) in pods {
             let ports = Value::from_iter(ports.iter().map(|it| {
                 let words: Vec<_> = it.split(['=', '/']).collect();
                 json!({"name": words[0], "protocol": words[1], "containerPort": words[2].parse::<u16>().unwrap()})
@@ -156,10 +162,10 @@ impl Case {
     }
 
     /// Returns the number of verdicts.
-    fn check(&self, api: Api) -> usize {
+    fn check(&self, api: Api, has_all_pods: bool) -> usize {
         let name = &self.name;
-        let imported =
-            run(&self.input(api), &self.settings()).unwrap_or_else(|it| panic!("{name}: {it}"));
+        let imported = run(&self.input(api, has_all_pods), &self.settings())
+            .unwrap_or_else(|it| panic!("{name}: {it}"));
         let (compiled, table, document) = (compile(&imported), self.table(), &imported.document);
         let gaps = imported
             .remarks
@@ -317,7 +323,10 @@ fn admin_port(text: &str, is_new: bool) -> Value {
 
 fn check(file: &str, api: Api) {
     let cases: Vec<Case> = serde_saphyr::from_str(file).unwrap();
-    let verdicts: usize = cases.iter().map(|it| it.check(api)).sum();
+    let verdicts: usize = cases.iter().map(|it| it.check(api, false)).sum();
+    for case in cases.iter().filter(|case| case.ports.is_empty()) {
+        case.check(api, true);
+    }
     let stricter: usize = cases.iter().map(|it| it.stricter).sum();
     let inexact = cases.iter().filter(|it| it.stricter > 0).count();
     println!(

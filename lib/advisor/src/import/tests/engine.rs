@@ -25,16 +25,28 @@ pub struct End<'a> {
 
 /// A pod on the given node.
 pub fn pod(compiled: &Compiled, namespace: &str, labels: &[(&str, &str)], node: u16) -> Peer {
+    let peer = started_pod(compiled, namespace, labels, node);
+    peer.unwrap_or_else(|| panic!("{namespace} {labels:?}: two zones tie"))
+}
+
+/// `None` if the pod cannot start, because the selectors of two zones tie.
+pub fn started_pod(
+    compiled: &Compiled,
+    namespace: &str,
+    labels: &[(&str, &str)],
+    node: u16,
+) -> Option<Peer> {
     let container = Container {
         pod: Some(Pod { namespace, labels }),
         ..Container::default()
     };
     match Image::validate(compiled.image()).unwrap().place(&container) {
-        Placement::Zone { zone, .. } => Peer {
+        Placement::Zone { zone, .. } => Some(Peer {
             scid: zone,
             snid: SnId::from_u16(node),
-        },
-        other => panic!("{namespace} {labels:?}: {other:?}"),
+        }),
+        Placement::Tie { .. } => None,
+        Placement::Unselected => panic!("{namespace} {labels:?}: no zone"),
     }
 }
 

@@ -109,6 +109,43 @@ pub fn case(rng: &mut Rng) -> Case {
     }
 }
 
+impl Case {
+    /// Adds a policy with so many values and keys that the import needs a shorter form of selectors. Returns whether
+    /// that form leaves out the labels that only add access.
+    pub fn pad(&mut self, rng: &mut Rng) -> bool {
+        let values: Vec<_> = (0..40).map(|number| format!("v{number}")).collect();
+        let test = json!({"key": pick(rng, &POD_KEYS), "operator": "In", "values": values});
+        let mut peers = vec![json!({"podSelector": {"matchExpressions": [test]}})];
+        let has_many_keys = rng.bool();
+        for number in (0..70).filter(|_| has_many_keys) {
+            peers.push(json!({"podSelector": {"matchLabels": {format!("k{number}"): "a"}}}));
+        }
+        let mut padding = policy(rng, 99);
+        padding["spec"] =
+            json!({"podSelector": selector(rng, &POD_KEYS), "ingress": [{"from": peers}]});
+        self.text += &format!("\n---\n{padding}");
+        self.cluster.policies.push(padding);
+        has_many_keys
+    }
+
+    /// The input with the pods of some endpoints.
+    pub fn with_pods(&self, is_known: impl Fn(usize) -> bool) -> String {
+        let mut text = self.text.clone();
+        for (number, endpoint) in self.endpoints.iter().enumerate() {
+            if let Host::Pod(pod) = &endpoint.host
+                && is_known(number)
+            {
+                let metadata = json!({"namespace": pod.namespace, "name": format!("p{number}"), "labels": pod.labels});
+                let spec = json!({"containers": [{"ports": [{"name": "http", "containerPort": pod.http}]}]});
+                let pod =
+                    json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
+                text += &format!("\n---\n{pod}");
+            }
+        }
+        text
+    }
+}
+
 fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
     choices[rng.usize(..choices.len())]
 }

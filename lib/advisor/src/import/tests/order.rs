@@ -187,8 +187,9 @@ fn side_allows(
     true
 }
 
-/// Returns how many denied and how many allowed connections had to agree and did.
-fn compare(seed: u64) -> [usize; 2] {
+/// Returns how many denied and how many allowed connections had to agree and did. `workloads` has the namespace and label
+/// `app` of the input's pods.
+fn compare(seed: u64, workloads: &[(&str, &str)]) -> [usize; 2] {
     let tiers = tiers(
         &mut Rng::with_seed(seed),
         usize::from(seed.is_multiple_of(3)),
@@ -208,6 +209,13 @@ fn compare(seed: u64) -> [usize; 2] {
             add("GlobalNetworkPolicy", format!("p{index}-{order}"), spec);
         }
     }
+    for (namespace, app) in workloads {
+        let labels = Value::from_iter((!app.is_empty()).then_some(("app", *app)));
+        let metadata = json!({"namespace": namespace, "labels": labels});
+        objects.push(json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata}));
+    }
+    let is_known =
+        |end: &Endpoint| workloads.is_empty() || end.pod.is_none_or(|pod| workloads.contains(&pod));
     let text = Value::from(objects).to_string();
     let settings = Settings {
         pod_networks: vec!["10.244.0.0/16".parse().unwrap()],
@@ -253,9 +261,11 @@ fn compare(seed: u64) -> [usize; 2] {
     let mut equal = [0, 0];
     for (from, to) in all.iter().flat_map(|a| all.iter().map(move |b| (a, b))) {
         let is_outward = to.end.peer == Peer::OUTSIDE;
-        let is_excused = gaps
-            .iter()
-            .any(|it| it.code != "name-order" || to.end.name.is_some());
+        let is_excused = !is_known(from)
+            || !is_known(to)
+            || gaps
+                .iter()
+                .any(|it| it.code != "name-order" || to.end.name.is_some());
         for service in SERVICES
             .into_iter()
             .filter(|it| from.pod.or(to.pod).is_some() && (it.0 != "ping" || is_outward))
@@ -279,5 +289,19 @@ fn compare(seed: u64) -> [usize; 2] {
 
 #[test]
 fn ordered_rules_agree_with_the_evaluator_and_are_never_wider() {
-    compare_generated(compare);
+    compare_generated(200, |seed| compare(seed, &[]));
+}
+
+#[test]
+fn ordered_rules_are_never_wider_for_pods_that_the_input_lacks() {
+    compare_generated(60, |seed| {
+        let mut pods = ["", "web", "db"]
+            .map(|app| [("x", app), ("y", app)])
+            .concat();
+        let mut rng = Rng::with_seed(!seed);
+        rng.shuffle(&mut pods);
+        pods.truncate(rng.usize(1..=4));
+        pods.extend(rng.bool().then_some(("kube-system", "")));
+        compare(seed, &pods)
+    });
 }

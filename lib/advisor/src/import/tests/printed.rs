@@ -157,7 +157,8 @@ fn replicas_count_once_and_pods_that_differ_are_named_by_their_owners() {
             accepts("db", "web", "{port: sql}")
         ))
     };
-    let mut pods = vec![pod("old", 5432); 3];
+    let mut pods = vec![pod("old", 5432); 4];
+    pods[0]["metadata"]["labels"]["app"] = "web".into();
     assert!(import(&pods).document.contains("tcp=\"5432\""));
     pods.push(pod("new", 5433));
     let gap = &import(&pods).remarks.not_expressed[0];
@@ -172,7 +173,8 @@ fn replicas_count_once_and_pods_that_differ_are_named_by_their_owners() {
 fn drift_knows_the_digest_of_every_kind_of_container() {
     let digest = format!("sha256:{}", "a".repeat(64));
     let source = format!(
-        r#"<DSP xmlns="{}" mode="enforcing"><zone name="mesh" ScID="9"><workload k8s_namespace="shop" image="{digest}"/></zone></DSP>"#,
+        r#"<DSP xmlns="{}" mode="enforcing"><!-- Start of the imported section --><!-- End of the imported section -->
+           <zone name="mesh" ScID="9"><workload k8s_namespace="shop" image="{digest}"/></zone></DSP>"#,
         dsp_schema::NAMESPACE
     );
     let model = dsp_schema::Policy::parse("p.xml", source.as_bytes()).unwrap();
@@ -193,8 +195,8 @@ fn drift_knows_the_digest_of_every_kind_of_container() {
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "shop", "name": "web"},
                          "status": {list: [{"name": "proxy", "imageID": image}]}});
         let files = [file(policy("shop/a", "{}")), file(pod)];
-        let cluster = Cluster::read(&files, &Settings::default()).unwrap();
-        cluster.check_pods(&active, &running).has_moved()
+        let cluster = Cluster::read(&files, &Settings::default(), &active).unwrap();
+        cluster.check_pods(&running).has_moved()
     };
     for list in [
         "containerStatuses",
