@@ -8,7 +8,7 @@ use crate::policy::FilePath;
 use crate::text::attribute;
 use dsi_engine::image::FileRole;
 use roxmltree::Node;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A rule to be added.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ pub fn with_rules(text: &str, additions: &[Addition]) -> Option<(String, Vec<Str
     let mut whole = text.to_owned();
     for (parent, lines) in [(Some(root), short), (rules, long)] {
         if let Some(parent) = parent.filter(|_| !lines.is_empty()) {
-            let (place, inserted) = at_end(text, parent, &lines)?;
+            let (place, inserted) = at_end(text, parent, &lines, newline(text))?;
             whole.replace_range(place, &inserted);
         }
     }
@@ -167,9 +167,14 @@ pub fn zone_names(text: &str) -> Vec<String> {
 /// is not XML.
 pub fn with_files(text: &str, additions: &[FileAddition]) -> Option<String> {
     let document = roxmltree::Document::parse(text).ok()?;
+    let newline = newline(text);
+    let mut by_zone: HashMap<&str, Vec<&FileAddition>> = HashMap::new();
+    for addition in additions {
+        by_zone.entry(&addition.zone).or_default().push(addition);
+    }
     let mut edits = Vec::new();
     for (name, zone) in zones(document.root_element()) {
-        let own = || additions.iter().filter(|it| it.zone == name);
+        let own = || by_zone.get(name).into_iter().flatten().copied();
         if let Some(addition) = own().find(|it| it.confines) {
             let end = zone.attributes().next_back()?.range().end;
             let mode = if addition.is_strict {
@@ -193,14 +198,22 @@ pub fn with_files(text: &str, additions: &[FileAddition]) -> Option<String> {
             Some(at) if is_short => {
                 edits.push((range.start + at..range.start + at, rules.concat()))
             }
-            _ => edits.push(at_end(text, zone, &rules)?),
+            _ => edits.push(at_end(text, zone, &rules, newline)?),
         }
     }
-    let mut whole = text.to_owned();
-    for (place, inserted) in edits.into_iter().rev() {
-        whole.replace_range(place, &inserted);
+    let mut whole = String::new();
+    let mut copied = 0;
+    for (place, inserted) in edits {
+        whole += text.get(copied..place.start)?;
+        whole += &inserted;
+        copied = place.end;
     }
-    Some(whole)
+    Some(whole + &text[copied..])
+}
+
+/// The line ending of a document.
+fn newline(text: &str) -> &'static str {
+    if text.contains("\r\n") { "\r\n" } else { "\n" }
 }
 
 /// The namespace prefix of an element's name, such as `dsp:`.
@@ -215,10 +228,10 @@ fn at_end(
     text: &str,
     parent: Node<'_, '_>,
     lines: &[String],
+    newline: &str,
 ) -> Option<(std::ops::Range<usize>, String)> {
     let range = parent.range();
     let element = text.get(range.clone())?;
-    let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
     let indent_at = |at: usize| {
         let before = text[..at].trim_end_matches([' ', '\t']);
         (before.is_empty() || before.ends_with('\n')).then(|| &text[before.len()..at])

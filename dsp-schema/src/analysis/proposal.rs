@@ -3,21 +3,26 @@
 //! compiled, queried and compared with the original. A proposal allows what was requested, and nothing beyond what its
 //! rules state.
 
+mod index;
+
+use self::index::SetIndex;
 use super::allow;
+use super::answer::Finding;
 use super::change::{Change, ChangeKind};
 use super::comparison::{PolicyChange, PolicyDifference};
 use super::compiled::{AnalysisError, Compiled};
 use super::decisions;
 use super::grant::{Grant, Obstacle};
 use super::insert::{Addition, with_rules};
-use super::operation::{AccessRequest, Operation};
+use super::operation::{AccessRequest, Family, Operation};
 use super::partition::coalesce;
 use super::paths::covers;
 use super::question::Question;
-use super::space::Space;
+use super::set::Set;
+use super::space::{ADDRESS, Point, Space};
 use crate::diagnostics::Diagnostics;
 use crate::input::{encoding, files};
-use dsi_engine::SystemPermission;
+use dsi_engine::{ScId, SystemPermission};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Proposed rules that have been verified.
@@ -105,10 +110,7 @@ impl Compiled {
         let document = crate::Policy::parse_with("proposal", &source, self.model.defaults)
             .map_err(|faults| ProposalError::Faults(Box::new(faults)))?;
         let policy = Self::of(document)?;
-        if questions
-            .iter()
-            .any(|question| !policy.answer(question).goes_ahead())
-        {
+        if !policy.allows_all(questions) {
             return Err(ProposalError::Refused);
         }
         let mut about = Vec::new();
@@ -130,6 +132,48 @@ impl Compiled {
         }
     }
 
+    /// Whether every question [goes ahead](super::Answer::goes_ahead).
+    fn allows_all(&self, questions: &[Question]) -> bool {
+        let mut with_outside: BTreeMap<AccessRequest, Vec<Space>> = BTreeMap::new();
+        for question in questions {
+            match question.scope() {
+                Some((access, space))
+                    if access.deed.family() == Family::Network
+                        && [access.source, access.target].contains(&ScId::OUTSIDE) =>
+                {
+                    with_outside.entry(access).or_default().push(space);
+                }
+                _ if self.answer(question).goes_ahead() => {}
+                _ => return false,
+            }
+        }
+        let mut with_outside = with_outside.into_iter();
+        with_outside.all(|(access, spaces)| self.allows_addresses(access, &spaces))
+    }
+
+    /// The same for regions of one access to or from outside. A zone may have a rule for each of thousands of addresses,
+    /// so each region is split only along the claims about its own.
+    fn allows_addresses(&self, access: AccessRequest, spaces: &[Space]) -> bool {
+        let asked = Set::from_iter(spaces.iter().map(|space| space.addresses().clone()));
+        let claims = self
+            .claims
+            .between(Family::Network, access.source, access.target);
+        let claims = Vec::from_iter(claims.filter(|claim| claim.names(access.deed.bits())));
+        let addresses = Vec::from_iter(claims.iter().map(|claim| match &claim.sides[ADDRESS] {
+            Some(addresses) => addresses.intersection(&asked),
+            None => asked.clone(),
+        }));
+        let index = SetIndex::of(addresses.iter());
+        let ask = |at: &Point| access.ask_of_path(&self.policy(), at, "");
+        spaces.iter().all(|space| {
+            let near = index.intersecting(space.addresses()).into_iter();
+            let near = near.map(|n| (0, claims[n])).collect();
+            let cases = self.cases(access, space, "", near, &ask);
+            let mut findings = cases.iter().flat_map(|(findings, _)| findings);
+            findings.all(Finding::is_allowed)
+        })
+    }
+
     /// Counts the changes in `after` that none of the questions covers, or that do not allow an access.
     pub(crate) fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
         let mut difference = PolicyDifference::default();
@@ -145,7 +189,10 @@ impl Compiled {
             let accesses = [*access].into_iter().chain(general);
             let asked = accesses
                 .filter_map(|access| permissions.get(&access))
-                .flatten();
+                .flat_map(|(regions, index)| {
+                    let near = index.intersecting(space.addresses()).into_iter();
+                    near.map(move |n| &regions[n])
+                });
             let asked = asked.filter(|(name, ..)| name.is_none_or(|name| covers(name, path)));
             is_covered(space, asked.map(|(_, space, ())| space))
         };
@@ -238,8 +285,8 @@ pub(super) fn additions(rules: Vec<(Grant, Question)>) -> Vec<Addition> {
 /// A region of the space, with the socket path that it is limited to.
 type Region<'q> = (Option<&'q str>, Space, ());
 
-/// The regions that the questions about permissions cover, by request.
-fn requested(about: &[Question]) -> BTreeMap<AccessRequest, Vec<Region<'_>>> {
+/// The regions that the questions about permissions cover, by request, with an index of their addresses.
+fn requested(about: &[Question]) -> BTreeMap<AccessRequest, (Vec<Region<'_>>, SetIndex)> {
     let mut permissions: BTreeMap<AccessRequest, Vec<_>> = BTreeMap::new();
     for question in about {
         let Some((access, space)) = question.scope() else {
@@ -254,10 +301,12 @@ fn requested(about: &[Question]) -> BTreeMap<AccessRequest, Vec<Region<'_>>> {
         let asked = permissions.entry(access).or_default();
         asked.push((question.path(), space, ()));
     }
-    for asked in permissions.values_mut() {
-        *asked = coalesce(std::mem::take(asked), |(), ()| ());
-    }
-    permissions
+    let indexed = permissions.into_iter().map(|(access, regions)| {
+        let regions = coalesce(regions, |(), ()| ());
+        let index = SetIndex::of(regions.iter().map(|(_, space, ())| space.addresses()));
+        (access, (regions, index))
+    });
+    indexed.collect()
 }
 
 /// Whether every point of the region `space` lies in one of the regions `others`.
