@@ -27,6 +27,8 @@ mod protocols;
 mod rejected;
 mod report;
 #[cfg(test)]
+mod size_tests;
+#[cfg(test)]
 mod tests;
 mod varying;
 mod widening;

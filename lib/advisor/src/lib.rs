@@ -15,6 +15,7 @@
 //!
 //! The crate returns values and typed errors. It prints nothing, calls no server, and changes no policy.
 
+mod bisect;
 pub mod container;
 pub mod event;
 pub mod explain;

@@ -12,6 +12,7 @@
 //! | `code` | keeps programs running below a path that becomes writable |
 
 pub(crate) mod access;
+mod claimed;
 pub(crate) mod code;
 pub(crate) mod directories;
 pub(crate) mod idioms;

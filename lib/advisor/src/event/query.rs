@@ -413,6 +413,7 @@ fn connection(
     let policy = match direction {
         Direction::Request => return Some(forth),
         Direction::Reply => return Some(back),
+        Direction::Unknown(_) if is_request(refusal) => return Some(forth),
         Direction::Unknown(policy) => policy,
     };
     let refuses = |question: &Question| {
@@ -422,7 +423,7 @@ fn connection(
         })
     };
     match (refuses(&forth.question), refuses(&back.question)) {
-        (false, true) if !is_request(refusal) => Some(back),
+        (false, true) => Some(back),
         (true, true) if is_answer(refusal) => Some(back),
         _ => Some(forth),
     }

@@ -13,11 +13,12 @@ use dsp_schema::{
     Defaults, Policy,
     analysis::{Compiled, FileAddition, Proposal, ProposalError, with_files, zone_names},
     input::{encoding, files},
-    policy::FilePath,
+    policy::{FilePath, Part},
 };
 
 use super::{occurrences::Occurrences, rejected::REJECTED, report::LeftOut};
 use crate::{
+    bisect,
     event::denial::Denial,
     paths::{
         access::FileAccess,
@@ -155,24 +156,22 @@ impl<'p> FileLearner<'p> {
         let declared: HashMap<String, usize> = (declared.enumerate())
             .flat_map(|(index, names)| names.into_iter().map(move |it| (it, index)))
             .collect();
-        for mut rule in self.rules(plan.grants, &mut plan.left_out) {
+        let mut rules = self.rules(plan.grants, &mut plan.left_out);
+        for rule in &mut rules {
             rule.addition.is_commented = rule.kind.is_dangerous() && !wanted;
-            let name = rule.addition.zone.clone();
-            let added = match declared.get(&name) {
-                Some(index) => add(&mut files, *index, &mut rule, defaults)?,
-                None => Err(format!(
-                    "only a <zone> can have <files>; declare {name} with one, in place of any <context>"
-                )),
+        }
+        let refused = add_to_parts(&mut files, &declared, &mut rules, self.policy.model());
+        for (mut rule, why) in rules.into_iter().zip(refused) {
+            let Some(why) = why else {
+                learned.rules.push(rule);
+                continue;
             };
-            match added {
-                Ok(()) => learned.rules.push(rule),
-                Err(why) => {
-                    rule.addition.comment = None;
-                    let (what, times) =
-                        (format!("{name} {}", rule.addition.xml("")), rule.seen.count);
-                    learned.left_out.push(LeftOut { what, why, times });
-                }
-            }
+            rule.addition.comment = None;
+            learned.left_out.push(LeftOut {
+                what: format!("{} {}", rule.addition.zone, rule.addition.xml("")),
+                why,
+                times: rule.seen.count,
+            });
         }
         let main = &mut files.first_mut().ok_or(ProposalError::NoPlace)?.bytes;
         let additions = Vec::from_iter(learned.rules.iter().map(|it| it.addition.clone()));
@@ -301,30 +300,88 @@ impl<'p> FileLearner<'p> {
 
 const UNMET: &str = "it is still denied with the learned rules, or needs one that is left out; ask `dsictl policy can` why";
 
-/// Adds a rule to an included file, unless the main document forbids that. The inner error says why it does.
-fn add(
-    files: &mut [files::File],
-    index: usize,
-    rule: &mut FileRule,
-    defaults: Defaults,
-) -> Result<Result<(), String>, ProposalError> {
-    // The main document gets all its rules at once.
-    if index == 0 {
-        return Ok(Ok(()));
+/// Adds the rules for zones of included files to those files. `declared` has the file of each zone. Returns why each rule
+/// is refused, if it is.
+fn add_to_parts(
+    files: &mut Vec<files::File>,
+    declared: &HashMap<String, usize>,
+    rules: &mut [FileRule],
+    policy: &Policy,
+) -> Vec<Option<String>> {
+    let parts: HashMap<&str, &Part> = policy
+        .parts
+        .iter()
+        .map(|part| (&*part.name, part))
+        .collect();
+    let mut refused = vec![None; rules.len()];
+    let mut included = Vec::new();
+    for (position, rule) in rules.iter_mut().enumerate() {
+        let zone = &rule.addition.zone;
+        match declared.get(zone) {
+            None => {
+                refused[position] = Some(format!(
+                    "only a <zone> can have <files>; declare {zone} with one, in place of any <context>"
+                ));
+            }
+            // The main document gets all its rules later.
+            Some(0) => {}
+            Some(&file) => {
+                let name = &files[file].name;
+                refused[position] = parts.get(&**name).and_then(|part| undelegated(rule, part));
+                rule.part = Some(name.clone());
+                included.extend(refused[position].is_none().then_some((position, file)));
+            }
+        }
     }
-    let (name, before) = (files[index].name.clone(), files[index].bytes.clone());
-    let text = encoding::decode(&name, &before).map_err(|_| ProposalError::NoPlace)?;
-    let text =
-        with_files(&text, std::slice::from_ref(&rule.addition)).ok_or(ProposalError::NoPlace)?;
-    files[index].bytes = encoding::encode(&before, &text);
-    let Err(faults) = Policy::parse_with("proposal", &files::pack(files), defaults) else {
-        rule.part = Some(name);
-        return Ok(Ok(()));
+    let failures = bisect::failures(&included, |some| {
+        let additions = some
+            .iter()
+            .map(|&(position, file)| (file, &rules[position].addition));
+        *files = extended(files, additions, policy.defaults)?;
+        Ok(())
+    });
+    for (n, why) in failures {
+        refused[included[n].0] = Some(why);
+    }
+    refused
+}
+
+/// Why a part cannot have a rule, if a path is outside its delegation. The parser would refuse that too, but thousands of
+/// rules may have this fault, and it reads the whole policy to find each.
+fn undelegated(rule: &FileRule, part: &Part) -> Option<String> {
+    let is_delegated = |path: &FilePath| part.paths.iter().any(|top| path.is_within(top));
+    let mut paths = rule.addition.paths.keys();
+    let path = paths.find(|path| !rule.kind.is_dangerous() && !is_delegated(path))?;
+    Some(escape_unprintable(&format!(
+        "{path} is not delegated to {}; have the main document add it to the part's delegation: <include paths=\"{path}\" ...>",
+        part.name
+    )))
+}
+
+/// The files with more rules, each of which comes with the position of its file. The error says why the result is no valid
+/// policy.
+fn extended<'r>(
+    files: &[files::File],
+    additions: impl Iterator<Item = (usize, &'r FileAddition)>,
+    defaults: Defaults,
+) -> Result<Vec<files::File>, String> {
+    let mut by_file: BTreeMap<usize, Vec<FileAddition>> = BTreeMap::new();
+    for (file, addition) in additions {
+        by_file.entry(file).or_default().push(addition.clone());
+    }
+    let mut files = files.to_vec();
+    for (file, additions) in by_file {
+        let file = &mut files[file];
+        let text = encoding::decode(&file.name, &file.bytes).ok();
+        let text = text.and_then(|text| with_files(&text, &additions));
+        let text = text.ok_or_else(|| ProposalError::NoPlace.to_string())?;
+        file.bytes = encoding::encode(&file.bytes, &text);
+    }
+    let Err(faults) = Policy::parse_with("proposal", &files::pack(&files), defaults) else {
+        return Ok(files);
     };
-    files[index].bytes = before;
-    let fault = faults
-        .reports()
-        .next()
-        .map(|it| format!("{}; {}", it.message, it.help));
-    Ok(Err(fault.unwrap_or_default()))
+    let fault = faults.reports().next();
+    Err(fault.map_or_else(String::new, |fault| {
+        format!("{}; {}", fault.message, fault.help)
+    }))
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Feeds recorded flows to the learner. Unlike events, they state which end is the server.
 
-use dsp_schema::analysis::{Operation, Question};
+use dsp_schema::analysis::{Operation, ProtocolAnalysis, Question};
 
 use super::{learner::Learner, occurrences::Occurrences};
 use crate::{
@@ -21,6 +21,7 @@ impl Learner<'_> {
         self.account.flow_history = Some(gaps);
         let zones = Renumbering::between(active.policy.names(), self.policy.names());
         let accounts = self.policy.names().accounts();
+        let protocols = ProtocolAnalysis::new(&active.policy);
         for (recorded, seen) in &live.flows {
             let seen = Occurrences {
                 // A flow that began before the period has a count of 0, but counts as seen once.
@@ -40,7 +41,13 @@ impl Learner<'_> {
             let mut questions = flow.questions(self.policy);
             // An access that a temporary rule allows now must not get a permanent rule.
             let when = live.when(recorded);
-            if self.take_protocol_flow([recorded, &flow], active, &when, &event, &seen) {
+            if self.take_protocol_flow(
+                [recorded, &flow],
+                (active, &protocols),
+                &when,
+                &event,
+                &seen,
+            ) {
                 continue;
             }
             questions.retain(|question| {

@@ -26,7 +26,7 @@ impl Learner<'_> {
         (&*event.protocol, &*event.hook) == ("udp", "socket_connect")
             && event.host().is_some()
             && (!event.enforced || self.policy.policy().host_grants().next().is_some())
-            && self.policy.model().uses_short_form()
+            && self.is_short
     }
 
     /// Whether the policy allows an access to an address of this name.

@@ -2,14 +2,14 @@
 //! Turns events into rules, in bounded memory, and tests the rules against the policy.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     path::PathBuf,
 };
 
 use dsi_engine::{AuditClass, ScId, text::escape_unprintable};
 use dsp_schema::analysis::{
-    Addition, Compiled, Describer, End, Grant, Obstacle, Operation, ProposalError, Question, When,
-    Within, commented,
+    Addition, Compiled, Describer, End, Grant, Obstacle, Operation, ProposalError,
+    ProtocolAnalysis, Question, When, Within, commented,
 };
 
 use super::{
@@ -76,6 +76,9 @@ pub struct Learner<'p> {
     pub(super) policy: &'p Compiled,
     pub(super) name: &'p str,
     source: &'p [u8],
+    /// Whether the policy uses the short form.
+    pub(super) is_short: bool,
+    pub(super) protocol_analysis: ProtocolAnalysis<'p>,
     pub(super) options: Options,
     /// The policy with the rules that were rejected.
     pub(super) rejected: Option<Compiled>,
@@ -111,6 +114,8 @@ impl<'p> Learner<'p> {
             policy: &base.policy,
             name: &base.name,
             source: &base.source,
+            is_short: base.policy.model().uses_short_form(),
+            protocol_analysis: ProtocolAnalysis::new(&base.policy),
             options,
             files: FileLearner::new(&base.policy, rejected.as_ref()),
             rejected,
@@ -303,15 +308,14 @@ impl<'p> Learner<'p> {
         if is_reply_from_outside {
             return Err(UNASKED.to_owned());
         }
-        let is_short = self.policy.model().uses_short_form();
-        if let Some(name) = host.filter(|_| is_short)
+        if let Some(name) = host.filter(|_| self.is_short)
             && self.want_host(&question, name, seen)?
         {
             return Ok(());
         }
         let has_lost_its_path =
             !refusal.path.is_empty() && refusal.class == "process" && question.path().is_none();
-        if has_lost_its_path && is_short {
+        if has_lost_its_path && self.is_short {
             return Err("no rule can match only this socket".to_owned());
         }
         self.want(
@@ -497,9 +501,9 @@ impl<'p> Learner<'p> {
         if !(self.associations.keys()).all(|it| proposal.policy.allows_association(it)) {
             return Err(ProposalError::Refused);
         }
-        for (rule, _) in proposal.rules.iter().zip(&seen).filter(|(_, it)| it.2) {
-            proposal.main = proposal.main.replacen(rule, &commented(rule), 1);
-        }
+        let rules = proposal.rules.iter().zip(&seen);
+        let withheld = rules.filter_map(|(rule, (.., is_withheld))| is_withheld.then_some(&**rule));
+        proposal.main = comment_out(&proposal.main, withheld.collect());
         let scan = FileScan::new(&self.options.root);
         let files = std::mem::replace(&mut self.files, FileLearner::new(self.policy, None));
         let mut files =
@@ -530,6 +534,18 @@ impl<'p> Learner<'p> {
             account: self.account,
         })
     }
+}
+
+/// Turns added rules into comments. Each is on a line of its own.
+fn comment_out(text: &str, mut rules: HashSet<&str>) -> String {
+    let mut whole = String::new();
+    for line in text.split_inclusive('\n') {
+        match rules.take(line.trim()) {
+            Some(rule) => whole += &line.replacen(rule, &commented(rule), 1),
+            None => whole += line,
+        }
+    }
+    whole
 }
 
 /// Merges the neighbours that can be merged.

@@ -85,7 +85,7 @@ impl Learner<'_> {
     pub(super) fn take_protocol_flow(
         &mut self,
         [recorded, flow]: [&LiveFlow; 2],
-        active: &NamedPolicy,
+        (active, in_force): (&NamedPolicy, &ProtocolAnalysis<'_>),
         when: &When,
         event: &Denial,
         seen: &Occurrences,
@@ -94,10 +94,8 @@ impl Learner<'_> {
         if flow.fault.is_some() || flow.is_association() || !applies(&question, self.policy) {
             return false;
         }
-        let is_allowed = ProtocolAnalysis::new(self.policy)
-            .answer(&question, when)
-            .goes_ahead();
-        let now = ProtocolAnalysis::new(&active.policy).answer(&recorded.as_protocol(), when);
+        let is_allowed = self.protocol_analysis.answer(&question, when).goes_ahead();
+        let now = in_force.answer(&recorded.as_protocol(), when);
         let is_blocked =
             now.verdict() == Verdict::Denied && !active.is_permissive() && !self.options.enforced;
         let why = if is_blocked {
@@ -127,7 +125,10 @@ impl Learner<'_> {
         {
             end.node = SnId::NONE;
         }
-        let analysis = ProtocolAnalysis::new(self.policy);
+        if let Some((_, all)) = self.protocols.wanted.get_mut(&question) {
+            return all.add(seen);
+        }
+        let analysis = &self.protocol_analysis;
         let allows = |policy| {
             matches!(
                 ProtocolAnalysis::new(policy).missing(&question, when),
@@ -186,11 +187,13 @@ impl Learner<'_> {
                 self.leave_out(what, UNKNOWN_PEER.to_owned(), seen.count);
             }
         }
-        let analysis = ProtocolAnalysis::new(self.policy);
         for ((zone, _), (event, seen)) in other_sockets {
             let vrrp = ProtocolQuestion::new(VRRP, End::of(zone, SnId::NONE), None);
             let has_vrrp = applies(&vrrp, self.policy)
-                && analysis.answer(&vrrp, &When::default()).goes_ahead();
+                && self
+                    .protocol_analysis
+                    .answer(&vrrp, &When::default())
+                    .goes_ahead();
             match has_vrrp || wanted.keys().any(|it| covers(it, &vrrp)) {
                 true => self.leave_out(self.what(&event), ANNOUNCES.to_owned(), seen.count),
                 false => self.learn(&event, asked(&event, Some(self.policy)), &seen),
@@ -200,17 +203,25 @@ impl Learner<'_> {
         // The accesses that say most about the rule come first, and their rules may cover the others.
         let mut wanted = Vec::from_iter(wanted);
         wanted.sort_by_key(|(it, _)| (!it.opens, it.target.is_none()));
-        let mut needed: Vec<(ProtocolQuestion, Grant, Occurrences)> = Vec::new();
+        let mut by_subject: BTreeMap<_, Vec<(ProtocolQuestion, Grant, Occurrences)>> =
+            BTreeMap::new();
         for (question, (grant, seen)) in wanted {
+            let needed = by_subject.entry(subject(&question)).or_default();
             match needed.iter_mut().find(|(it, ..)| covers(it, &question)) {
                 Some((.., all)) => all.add(&seen),
                 None => needed.push((question, grant, seen)),
             }
         }
+        let mut needed = Vec::from_iter(by_subject.into_values().flatten());
         needed.sort_by(|a, b| a.1.cmp(&b.1));
         let rules = needed.into_iter().map(|(_, grant, seen)| (grant, seen));
         united(rules.collect())
     }
+}
+
+/// The protocol, and the zone whose socket is checked.
+fn subject(question: &ProtocolQuestion) -> (u8, Option<End>) {
+    (question.protocol, ends(question).map(|(zone, _)| zone))
 }
 
 fn far(question: &ProtocolQuestion) -> Option<End> {
@@ -220,7 +231,6 @@ fn far(question: &ProtocolQuestion) -> Option<End> {
 /// Whether the rule for one access makes a rule for another unnecessary. An SCTP packet that opens nothing does not
 /// show which end is the client, so without one that does, each sender gets its own rule.
 fn covers(rule: &ProtocolQuestion, other: &ProtocolQuestion) -> bool {
-    let subject = |it: &ProtocolQuestion| (it.protocol, ends(it).map(|(zone, _)| zone));
     let is_directed = other.opens || (other.protocol == SCTP && !rule.opens);
     subject(rule) == subject(other)
         && (other.target.is_none() || (far(rule) == far(other) && !is_directed))

@@ -8,7 +8,7 @@ use dsp_schema::{
 };
 use roxmltree::Document;
 
-use crate::policy::NamedPolicy;
+use crate::{bisect, policy::NamedPolicy};
 
 /// Why an access that such a rule covers gets no other one.
 pub(super) const REJECTED: &str =
@@ -53,8 +53,12 @@ pub(super) fn with_rejected(base: &NamedPolicy) -> Option<Compiled> {
     }
     // A rule may name a zone that has been removed since.
     let valid = || {
-        let is_valid = |it: &&(usize, _)| parse(std::slice::from_ref(*it)).is_some();
-        parse(&Vec::from_iter(comments.iter().filter(is_valid).cloned()))
+        let invalid = bisect::failures(&comments, |some| parse(some).map(drop).ok_or(()));
+        let mut valid = comments.clone();
+        for (position, ()) in invalid.into_iter().rev() {
+            valid.remove(position);
+        }
+        parse(&valid)
     };
     Compiled::of(parse(&comments).or_else(valid)?).ok()
 }

@@ -83,18 +83,13 @@ impl Running {
             .iter()
             .filter(runs)
             .map(|it| (it.request.zone, &it.path));
-        let listed = proposer
-            .policy
-            .model()
-            .program_paths()
-            .map(|(_, zone, it)| (zone, &it.path));
         let mut all: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for (zone, path) in self
             .programs
             .iter()
             .map(|(zone, it)| (*zone, it))
             .chain(accessed)
-            .chain(listed)
+            .chain(proposer.programs.iter().copied())
         {
             all.entry(path.clone())
                 .or_default()

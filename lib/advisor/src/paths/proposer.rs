@@ -18,11 +18,12 @@ use dsp_schema::{
 
 use super::{
     access::FileAccess,
+    claimed::Claimed,
     code::Running,
     directories::{area, depth, file_name, is_shared, move_advice},
     idioms::IDIOMS,
     machine::Machine,
-    places::{Change, Need, Places, lasting, within},
+    places::{Change, Need, Places, lasting},
     varying::{is_made_from, is_temporary},
 };
 use crate::event::{
@@ -94,23 +95,38 @@ pub(crate) struct Proposer<'p> {
     owners: Owners<'p>,
     /// The zones that list each path, and its role for them.
     pub(super) listed: BTreeMap<FilePath, Vec<(ScId, FileRole)>>,
+    claimed: Claimed,
+    /// The zones that have a private path.
+    with_private: BTreeSet<ScId>,
+    /// The paths of the `<program>` elements, with their zones.
+    pub(super) programs: Vec<(ScId, &'p FilePath)>,
 }
 
 impl<'p> Proposer<'p> {
     /// `None` if memory is short.
     pub(crate) fn new(policy: &'p Compiled) -> Option<Self> {
         let mut listed: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut claimed = Claimed::default();
+        let mut with_private = BTreeSet::new();
         for (_, zone, it) in policy.model().paths() {
+            claimed.insert(zone, &it.path);
+            with_private.extend(it.role.closes().then_some(zone));
             listed
                 .entry(it.path.clone())
                 .or_default()
                 .push((zone, it.role));
         }
+        let programs = policy.model().program_paths();
         Some(Self {
             policy,
             tree: Tree::new(&policy.policy())?,
             owners: Owners::of(policy.model()),
             listed,
+            claimed,
+            with_private,
+            programs: programs
+                .map(|(_, zone, listed)| (zone, &listed.path))
+                .collect(),
         })
     }
 
@@ -156,12 +172,7 @@ impl<'p> Proposer<'p> {
         // The module follows root's links in listed paths, which the policy does not show.
         let owner_has_private = || {
             let owner = self.tree.accounts().class_of(ScId(event.tscid));
-            owner == ScId::MANAGEMENT
-                || self
-                    .listed
-                    .values()
-                    .flatten()
-                    .any(|it| it.0 == owner && it.1.closes())
+            owner == ScId::MANAGEMENT || self.with_private.contains(&owner)
         };
         if is_closed && is_unlisted && area(path).is_none() && owner_has_private() {
             return Err(
@@ -222,31 +233,18 @@ impl<'p> Proposer<'p> {
             accesses,
             places: Places::new(machine, programs.keys(), accesses.iter().map(|it| &it.path)),
             programs,
-            claimed: BTreeMap::new(),
+            written: Claimed::default(),
             renamed: HashMap::new(),
             linked: HashMap::new(),
             contested: RefCell::default(),
             plan: Plan::default(),
         };
-        for (path, roles) in &self.listed {
-            for (zone, _) in roles {
-                planner
-                    .claimed
-                    .entry(*zone)
-                    .or_default()
-                    .insert(path.clone());
-            }
-        }
         let is_write = |it: &FileAccess| it.request.access == Access::Write;
         for access in accesses
             .iter()
             .filter(|it| is_write(it) && !is_optional(&it.path))
         {
-            planner
-                .claimed
-                .entry(self.zone_of(access))
-                .or_default()
-                .insert(access.path.clone());
+            planner.written.insert(self.zone_of(access), &access.path);
             if let (Change::Rename, Some(parent)) = (access.usage.change, access.path.parent()) {
                 let names = planner.renamed.entry(parent).or_default();
                 names.extend((names.len() < MAX_RENAMED).then(|| file_name(&access.path)));
@@ -293,8 +291,8 @@ pub(super) struct Planner<'a> {
     pub(super) places: Places<'a>,
     /// The zones that are known to run each program.
     pub(super) programs: BTreeMap<FilePath, BTreeSet<ScId>>,
-    /// The paths that each zone lists, or was seen to write.
-    claimed: BTreeMap<ScId, BTreeSet<FilePath>>,
+    /// The paths that zones were seen to write.
+    written: Claimed,
     /// The names of the files that were renamed in each directory.
     renamed: HashMap<FilePath, Vec<String>>,
     /// For an access that makes a hard link, the directory that holds both names.
@@ -448,8 +446,10 @@ impl Planner<'_> {
         *known
             .entry((zone, directory.clone(), by_entries))
             .or_insert_with(|| {
-                let others = self.claimed.iter().filter(|(other, _)| **other != zone);
-                let mut inside = others.flat_map(|(_, paths)| within(paths, directory));
+                let claimed = [&self.proposer.claimed, &self.written];
+                let mut inside = claimed
+                    .iter()
+                    .flat_map(|paths| paths.of_others(zone, directory));
                 if !by_entries {
                     let mut above = self.proposer.covering(directory);
                     return inside.next().is_some()
@@ -459,11 +459,7 @@ impl Planner<'_> {
                     path.ancestors()
                         .find(|it| it.parent().as_ref() == Some(directory))
                 };
-                let is_used = |entry: &FilePath| {
-                    self.claimed
-                        .get(&zone)
-                        .is_some_and(|it| within(it, entry).next().is_some())
-                };
+                let is_used = |entry: &FilePath| claimed.iter().any(|paths| paths.has(zone, entry));
                 let is_others = |path: &FilePath| entry(path).is_some_and(|it| !is_used(&it));
                 inside.any(is_others)
             })
