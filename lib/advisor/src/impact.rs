@@ -9,6 +9,7 @@ use std::{
     io::{self, Write},
 };
 
+use dsi_engine::ScId;
 use dsp_schema::analysis::{
     Change, ChangeKind, Compiled, Operation, ProtocolAnalysis, Question, Verdict, When,
 };
@@ -92,7 +93,14 @@ impl Met {
 pub struct ImpactCounter<'p> {
     before: &'p Compiled,
     after: &'p Compiled,
+    protocols: [ProtocolAnalysis<'p>; 2],
     changes: &'p [Change],
+    /// The positions of the changes that can concern only one pair of zones.
+    by_pair: HashMap<(ScId, ScId), Vec<usize>>,
+    /// Those of the changes for groups and of hosting, which can concern many.
+    wide: Vec<usize>,
+    /// Those of the changes of socket labels.
+    labels: Vec<usize>,
     /// The time at which queries are evaluated. A rule with an expiry time may still apply then.
     now: When,
     /// The number of flows that each change affects.
@@ -106,10 +114,25 @@ pub struct ImpactCounter<'p> {
 impl<'p> ImpactCounter<'p> {
     /// Creates a counter of the flows that the changes between two policies affect. It has seen no events yet.
     pub fn between(before: &'p Compiled, after: &'p Compiled, changes: &'p [Change]) -> Self {
+        let mut by_pair: HashMap<_, Vec<usize>> = HashMap::new();
+        let mut wide = Vec::new();
+        let mut labels = Vec::new();
+        for (n, change) in changes.iter().enumerate() {
+            match (&change.what, change.what.ends()) {
+                (ChangeKind::SocketLabel { .. }, _) => labels.push(n),
+                (ChangeKind::Group { .. } | ChangeKind::Hosting { .. }, _) => wide.push(n),
+                (_, Some(pair)) => by_pair.entry(pair).or_default().push(n),
+                (_, None) => {}
+            }
+        }
         Self {
             before,
             after,
+            protocols: [before, after].map(ProtocolAnalysis::new),
             changes,
+            by_pair,
+            wide,
+            labels,
             now: When {
                 phase: None,
                 time: Some(now()),
@@ -142,11 +165,8 @@ impl<'p> ImpactCounter<'p> {
         let met = match protocol::question(refusal, self.before) {
             Some(question) => Met::of(
                 Vec::new(),
-                [self.before, self.after].map(|policy| {
-                    ProtocolAnalysis::new(policy)
-                        .answer(&question, &self.now)
-                        .verdict()
-                }),
+                (self.protocols.each_ref())
+                    .map(|analysis| analysis.answer(&question, &self.now).verdict()),
             ),
             None if refusal.is_association() => Met::of(
                 Vec::new(),
@@ -160,8 +180,8 @@ impl<'p> ImpactCounter<'p> {
         for change in met.changes {
             self.hits[change] += 1;
         }
-        for (change, hits) in self.changes.iter().zip(&mut self.hits) {
-            *hits += u64::from(is_labelled(change, refusal));
+        for &n in &self.labels {
+            self.hits[n] += u64::from(is_labelled(&self.changes[n], refusal));
         }
     }
 
@@ -195,23 +215,26 @@ impl<'p> ImpactCounter<'p> {
                 .verdict()
         };
         let as_reply = [self.before, self.after].map(|policy| policy.in_its_terms(question));
-        let concerns = |change: &Change| {
-            let is_reply = |q: &&Question| {
-                matches!(
-                    q,
-                    Question::Permission {
-                        deed: Operation::Reply,
-                        ..
-                    }
-                )
-            };
-            let question = as_reply.iter().find(is_reply).unwrap_or(question);
-            change.concerns(&self.after.about_classes(*question))
+        let is_reply = |question: &&Question| {
+            matches!(
+                question,
+                Question::Permission {
+                    deed: Operation::Reply,
+                    ..
+                }
+            )
         };
-        let changes = self.changes.iter().enumerate();
-        let changes = changes
-            .filter(|(_, change)| concerns(change))
-            .map(|(n, _)| n);
+        let asked = *as_reply.iter().find(is_reply).unwrap_or(question);
+        let asked = self.after.about_classes(asked);
+        let pair = match asked {
+            Question::Execute { parent, binary, .. } => Some((parent, binary)),
+            _ => asked
+                .scope()
+                .map(|(access, _)| (access.source, access.target)),
+        };
+        let of_pair = pair.and_then(|pair| self.by_pair.get(&pair));
+        let changes = of_pair.into_iter().flatten().chain(&self.wide).copied();
+        let changes = changes.filter(|n| self.changes[*n].concerns(&asked));
         let met = Met::of(changes.collect(), [self.before, self.after].map(verdict));
         if self.known.len() >= MAX_KNOWN {
             self.known.clear();
@@ -235,7 +258,7 @@ fn is_labelled(change: &Change, refusal: &Denial) -> bool {
         return false;
     };
     let name = if *protocol == 6 { "tcp" } else { "udp" };
-    let outside = |scid: u32| scid == dsi_engine::ScId::OUTSIDE.0;
+    let outside = |scid: u32| scid == ScId::OUTSIDE.0;
     let is_of = |scid: u32, port: u32| !outside(scid) && ports.contains(port.into());
     refusal.protocol == name
         && (is_of(refusal.sscid, refusal.source_port) || is_of(refusal.tscid, refusal.target_port))
@@ -291,6 +314,41 @@ mod tests {
         assert_eq!(denied(&door(" phase=\"installation\"")), 0);
         assert_eq!(denied(&door(" until=\"2001-01-01T00:00:00Z\"")), 1);
         assert_eq!(denied(&policy("")), 1);
+    }
+
+    #[test]
+    fn changes_for_pairs_groups_and_labels_count_only_their_own_flows() {
+        let compiled = |rules: &str| {
+            let text = format!(
+                r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+                <contexts><context ScID="100-199" name="all"/></contexts>{rules}</DSP>"#
+            );
+            Compiled::of(dsp_schema::Policy::parse("policy", text.as_bytes()).unwrap()).unwrap()
+        };
+        let own =
+            (100..150).map(|zone| format!(r#"<allow from="outside" to="{zone}" tcp="{zone}"/>"#));
+        let own = String::from_iter(own);
+        let before = compiled("");
+        let after = compiled(&format!(
+            r#"{own}<allow from="outside" to="all" tcp="80"/><rules><socket_label><protocol>tcp</protocol>
+            <port>90</port><new_ScID>100</new_ScID></socket_label></rules>"#
+        ));
+        let found = PolicyDifference::between(&before, &after).decisions();
+        let mut traffic = ImpactCounter::between(&before, &after, &found);
+        let mut expected = vec![0; found.len()];
+        for (zone, port) in (100..200).flat_map(|zone| [80, 90, zone].map(|port| (zone, port))) {
+            let event = Denial {
+                tscid: zone,
+                ..customer("192.0.2.7", 40000, port)
+            };
+            traffic.take(&event);
+            let question = asked(&event, None).unwrap().question;
+            for (change, hits) in found.iter().zip(&mut expected) {
+                *hits += u64::from(change.concerns(&question) || is_labelled(change, &event));
+            }
+        }
+        assert_eq!(expected.iter().sum::<u64>(), 100 + 100 + 50);
+        assert_eq!(traffic.counted().0, expected);
     }
 
     #[test]

@@ -108,6 +108,7 @@ impl CutOffReport {
         let change = Change {
             before,
             after,
+            protocols: [before, after].map(|named| ProtocolAnalysis::new(&named.policy)),
             zones: Renumbering::between(before.policy.names(), after.policy.names()),
         };
         let words = Describer::of(before.policy.names());
@@ -184,6 +185,7 @@ impl CutOffReport {
 struct Change<'p> {
     before: &'p NamedPolicy,
     after: &'p NamedPolicy,
+    protocols: [ProtocolAnalysis<'p>; 2],
     zones: Renumbering,
 }
 
@@ -215,14 +217,12 @@ impl Change<'_> {
 
     /// Like [`Self::denial`], where the rules for protocols decide.
     fn protocol_denial(&self, flow: &LiveFlow, next: &LiveFlow, when: &When) -> Option<Cause> {
-        let (analysis, question) = (
-            ProtocolAnalysis::new(&self.after.policy),
-            next.as_protocol(),
-        );
+        let [former, analysis] = &self.protocols;
+        let question = next.as_protocol();
         let after = analysis.answer(&question, when);
         let mut findings = after.cases.iter().flat_map(|case| &case.findings);
         let finding = findings.find(|it| !it.is_allowed())?;
-        let before = ProtocolAnalysis::new(&self.before.policy).answer(&flow.as_protocol(), when);
+        let before = former.answer(&flow.as_protocol(), when);
         let is_lost =
             self.starts_enforcing() || (before.verdict() != Verdict::Denied && before != after);
         let uncertain = after.verdict() == Verdict::Depends;

@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Sums up flow records by what a policy can distinguish, and reconstructs the queries that the kernel evaluates for each.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use dsi_api::v1;
 use dsi_engine::{Accounts, Phase, Reason, ScId, SnId, protocols::SCTP, text::escape_unprintable};
@@ -233,6 +236,8 @@ impl LiveFlow {
 pub struct LiveFlows {
     pub(crate) flows: BTreeMap<LiveFlow, Seen>,
     nodes: BTreeMap<u32, (String, Option<Phase>)>,
+    /// The distinct phases of the nodes.
+    phases: BTreeSet<Option<Phase>>,
 }
 
 impl LiveFlows {
@@ -245,9 +250,11 @@ impl LiveFlows {
             };
             (node.snid, (escape_unprintable(&node.name), phase))
         });
+        let nodes = BTreeMap::from_iter(nodes);
         Self {
             flows: BTreeMap::new(),
-            nodes: nodes.collect(),
+            phases: nodes.values().map(|(_, phase)| *phase).collect(),
+            nodes,
         }
     }
 
@@ -272,7 +279,7 @@ impl LiveFlows {
     /// The current time, and the phase of a flow's nodes. The phase is left open if the nodes are in different phases.
     pub(crate) fn when(&self, flow: &LiveFlow) -> When {
         let mut phases: Vec<Option<Phase>> = match [flow.source.node, flow.target.node] {
-            [SnId::NONE, SnId::NONE] => self.nodes.values().map(|(_, phase)| *phase).collect(),
+            [SnId::NONE, SnId::NONE] => self.phases.iter().copied().collect(),
             ends => (ends.iter())
                 .filter_map(|node| Some(self.nodes.get(&node.get())?.1))
                 .collect(),
