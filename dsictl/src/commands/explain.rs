@@ -5,12 +5,14 @@
 use std::{
     io::{self, Write},
     path::{Path, PathBuf},
+    sync::mpsc::{self, SyncSender},
+    thread,
 };
 
 use clap::Args;
 use dsi_advisor::{
     event::denial::{Denial, EventError},
-    explain::{Context, Explanation, explain_denial},
+    explain::{Context, Explanation, explain_denial, explain_denials},
     time::now,
 };
 use dsi_api::v1;
@@ -38,6 +40,9 @@ pub struct Explain {
 
 /// The size limit of the policy cache. Forged events can name any number of policies.
 const MAX_POLICIES: usize = 8;
+
+/// The most denials of standard input that wait, and that are explained together.
+const MAX_BATCH: usize = 50_000;
 
 impl Report for Explanation {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -119,52 +124,76 @@ pub fn explain(arguments: &Explain, profile: &Path, output: &Output) -> Result<(
 /// Explains each denial on standard input as it arrives. Other lines are skipped, and damaged denials are reported.
 /// Input without any denial is an error.
 fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Failure> {
-    let mut last = EventError::Neither;
-    let lines = Lines::of(input::stdin()?.lock()).filter_map(|line| {
-        let (number, text) = match line {
-            Ok(line) => line,
-            Err(source) => {
-                let action = "reading standard input";
-                return Some(Err(Failure::System { action, source }));
-            }
-        };
-        if text.as_ref().is_some_and(|text| text.trim().is_empty()) {
-            return None;
+    let input = input::stdin()?;
+    let (sender, denials) = mpsc::sync_channel(MAX_BATCH);
+    let notes = Output::new(output.is_json());
+    let reader = thread::spawn(move || read_denials(&input, &sender, &notes));
+    let mut printed = 0;
+    // A batch has only what has arrived, because the input may be a log that is being followed.
+    while let Ok(first) = denials.recv() {
+        // In JSON, a single explanation is a document, and several are lines.
+        let second = (output.is_json() && printed == 0).then(|| denials.recv().ok());
+        let arrived = denials.try_iter().take(MAX_BATCH);
+        let batch = [first].into_iter().chain(second.flatten()).chain(arrived);
+        let batch = Vec::from_iter(batch.map(|denial| *denial));
+        let as_lines = output.is_json() && printed + batch.len() > 1;
+        for alike in batch.chunk_by(|a, b| a.policy_version == b.policy_version) {
+            policies.prepare(alike[0].policy_version)?;
+            explain_denials(alike, &policies.known, |explained| {
+                printed += 1;
+                if as_lines {
+                    return output.line(&explained);
+                }
+                if printed > 1 {
+                    output.raw(b"\n")?;
+                }
+                output.report(&explained)
+            })?;
         }
-        let refusal = text.ok_or(EventError::TooLong);
-        match refusal.and_then(|text| Denial::read(&text)) {
-            Ok(refusal) => Some(Ok(refusal)),
+    }
+    let last = reader
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        .map_err(|source| Failure::System {
+            action: "reading standard input",
+            source,
+        })?;
+    match printed {
+        0 => Err(Failure::NotARefusal(last)),
+        _ => Ok(()),
+    }
+}
+
+/// Sends each denial of the input. Returns why the last other line is none.
+fn read_denials(
+    input: &io::Stdin,
+    denials: &SyncSender<Box<Denial>>,
+    output: &Output,
+) -> io::Result<EventError> {
+    let mut last = EventError::Neither;
+    for line in Lines::of(input.lock()) {
+        let (number, text) = line?;
+        if text.as_ref().is_some_and(|text| text.trim().is_empty()) {
+            continue;
+        }
+        match text
+            .ok_or(EventError::TooLong)
+            .and_then(|text| Denial::read(&text))
+        {
+            Ok(denial) => {
+                if denials.send(Box::new(denial)).is_err() {
+                    break;
+                }
+            }
             Err(fault) => {
                 if matches!(fault, EventError::Field(_) | EventError::Json(_)) {
                     output.note(&format!("skipped line {number}: {fault}"));
                 }
                 last = fault;
-                None
             }
         }
-    });
-    let mut refusals = lines.peekable();
-    let mut printed = 0;
-    while let Some(refusal) = refusals.next() {
-        let refusal = refusal?;
-        policies.prepare(refusal.policy_version)?;
-        let explained = explain_denial(refusal, &policies.known);
-        // Prints each explanation at once, because the input may be a log that is being followed.
-        if output.is_json() && (printed > 0 || refusals.peek().is_some()) {
-            output.line(&explained)?;
-        } else {
-            if printed > 0 {
-                output.raw(b"\n")?;
-            }
-            output.report(&explained)?;
-        }
-        printed += 1;
     }
-    drop(refusals);
-    match printed {
-        0 => Err(Failure::NotARefusal(last)),
-        _ => Ok(()),
-    }
+    Ok(last)
 }
 
 /// Fetches an audit event by its ID, and the cluster's nodes.

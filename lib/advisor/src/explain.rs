@@ -4,6 +4,7 @@
 //!
 //! Where a fact is unknown, the explanation says so.
 
+mod batch;
 mod container;
 mod file;
 mod host;
@@ -11,7 +12,7 @@ mod program;
 mod protocol;
 mod report;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use dsi_engine::{Phase, Reason, text::escape_unprintable};
 use dsp_schema::{
@@ -22,7 +23,10 @@ use dsp_schema::{
     policy::View,
 };
 
-use self::report::{Decision, End, ProposedRules, Why};
+use self::{
+    batch::{Batch, Indexed},
+    report::{Decision, End, ProposedRules, Why},
+};
 use crate::{
     event::{
         account::{RESERVED_PORT, reserving_rule},
@@ -30,6 +34,8 @@ use crate::{
         query::{self, Query, asked, is_for_the_rules},
         reasons::meaning,
     },
+    file_scan::FileScan,
+    paths::machine::Machine,
     policy::NamedPolicy,
     text::endpoint,
     time::moment_ns,
@@ -56,6 +62,27 @@ pub struct Context {
 
 /// Explains a denial.
 pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
+    let scan = FileScan::new(Path::new("/"));
+    explain(refusal, &Batch::new(policies, Machine::new(&scan)))
+}
+
+/// Passes the explanation of each denial to `each`, until that fails. The time is that for the denials plus that for the
+/// policies, and not their product.
+pub fn explain_denials<E>(
+    denials: &[Denial],
+    policies: &Context,
+    mut each: impl FnMut(Explanation) -> Result<(), E>,
+) -> Result<(), E> {
+    let scan = FileScan::new(Path::new("/"));
+    let mut batch = Batch::new(policies, Machine::new(&scan));
+    batch.test_rules(denials);
+    denials
+        .iter()
+        .try_for_each(|denial| each(explain(denial.clone(), &batch)))
+}
+
+fn explain(refusal: Denial, batch: &Batch<'_>) -> Explanation {
+    let policies = batch.context;
     let found = policies.versions.get(&refusal.policy_version);
     let by = found.and_then(|found| found.as_ref().ok());
     let newest = policies.newest.as_ref();
@@ -89,15 +116,15 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
         .filter(|_| by.and_then(reserving).is_none());
     let (decided_by, remark) = match &policies.view {
         Some(view) => (viewed_decision(&refusal, view), None),
-        None => original_decision(&refusal, found, original, of_protocol),
+        None => original_decision(&refusal, batch, original, of_protocol),
     };
     let today = When {
         phase: policies.phases.get(&refusal.node_snid).copied(),
         time: Some(policies.now),
         ..When::default()
     };
-    let (now, allow, no_rule) = match (newest, &question, &of_protocol) {
-        (Some(newest), ..) if let Some(rule) = reserving(newest) => {
+    let (now, allow, no_rule) = match (&batch.newest, &question, &of_protocol) {
+        (Some(Indexed { named: newest, .. }), ..) if let Some(rule) = reserving(newest) => {
             let rule = newest.policy.rule_in_words(rule, &newest.name);
             (
                 None,
@@ -105,8 +132,8 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
                 Some(format!("{rule} gives the port to another zone")),
             )
         }
-        (Some(newest), _, Some(asked)) => {
-            let now = protocol::evaluate(newest, asked, &today);
+        (Some(indexed @ Indexed { named: newest, .. }), _, Some(asked)) => {
+            let now = protocol::evaluate(indexed, asked, &today);
             let is_denied = now.as_ref().is_some_and(|now| !now.allowed);
             match is_denied
                 .then(|| protocol::propose(newest, asked, &today))
@@ -117,19 +144,19 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
             }
         }
         (Some(newest), None, _) if is_policy && refusal.is_file() => {
-            let (now, proposed) = file::advise(&refusal, newest, &today);
+            let (now, proposed) = file::advise(&refusal, newest, &batch.machine, &today);
             match proposed.transpose() {
                 Ok(allow) => (now, allow, None),
                 Err(why) => (now, None, Some(why)),
             }
         }
-        (Some(newest), Some(asked), _) => {
+        (Some(Indexed { named: newest, .. }), Some(asked), _) => {
             let said = evaluate(newest, &asked.question, &today, &refusal);
-            let by_name = || host::propose(newest, &asked.question, refusal.host()?);
+            let by_name = || host::propose(newest, batch, &asked.question, refusal.host()?);
             let proposed = || match refusal.is_association() {
                 true => protocol::propose_association(newest, asked, &refusal)
                     .map_err(|error| why_no_rule(newest, None, &error)),
-                false => by_name().map_or_else(|| propose(newest, asked, refusal.pid), Ok),
+                false => by_name().map_or_else(|| propose(newest, batch, asked, refusal.pid), Ok),
             };
             match (!said.allowed).then(proposed) {
                 None => (Some(said), None, None),
@@ -208,11 +235,11 @@ fn viewed_decision(refusal: &Denial, view: &View) -> Option<Decision> {
 /// kernel.
 fn original_decision(
     refusal: &Denial,
-    found: Option<&Result<NamedPolicy, String>>,
+    batch: &Batch<'_>,
     question: Option<&Query>,
     of_protocol: Option<ProtocolQuestion>,
 ) -> (Option<Decision>, Option<String>) {
-    let by = found.and_then(|found| found.as_ref().ok());
+    let found = batch.context.versions.get(&refusal.policy_version);
     let mut remark = match (refusal.policy_version, found) {
         (_, Some(Err(why))) => Some(format!(
             "cannot show policy {}: {why}",
@@ -222,7 +249,8 @@ fn original_decision(
         _ => None,
     };
     let mut decided_by = None;
-    if let Some(by) = by {
+    if let Some(indexed) = batch.versions.get(&refusal.policy_version) {
+        let by = indexed.named;
         let then = When {
             phase: Phase::from_name(&refusal.phase),
             time: u64::try_from(refusal.time_unix_ns / 1_000_000_000)
@@ -232,8 +260,8 @@ fn original_decision(
         };
         let of_file = crate::event::file::question(refusal).filter(|_| is_for_the_rules(refusal));
         let said = match (of_file, of_protocol) {
-            (Some(question), _) => file::evaluate(by, &question, &then),
-            (_, Some(question)) => protocol::evaluate(by, &question, &then),
+            (Some(question), _) => file::evaluate(indexed, &question, &then),
+            (_, Some(question)) => protocol::evaluate(indexed, &question, &then),
             _ => question.map(|asked| evaluate(by, &asked.question, &then, refusal)),
         };
         let odd = |said: &Decision| odd(refusal, said).filter(|_| !refusal.is_staged());
@@ -258,17 +286,23 @@ fn original_decision(
 }
 
 /// The narrowest rules with which a policy allows a query, or why there are none.
-fn propose(newest: &NamedPolicy, asked: &Query, pid: u32) -> Result<ProposedRules, String> {
+fn propose(
+    newest: &NamedPolicy,
+    batch: &Batch<'_>,
+    asked: &Query,
+    pid: u32,
+) -> Result<ProposedRules, String> {
     let question = query::lasting(newest.policy.in_its_terms(&asked.question), pid)?;
-    match newest.policy.propose(&newest.source, &[question]) {
-        Ok(proposal) => {
+    let test = || Ok(newest.policy.propose(&newest.source, &[question])?.rules);
+    match batch.tested(question, None).map_or_else(test, Ok) {
+        Ok(rules) => {
             let mut remarks: Vec<&str> = asked.taken_in(&question).into_iter().collect();
             remarks.extend(query::generalised(&question, &newest.policy));
             Ok(ProposedRules {
                 policy: newest.name.clone(),
                 zone: None,
                 element: "",
-                rules: proposal.rules,
+                rules,
                 remarks,
                 warning: query::danger(&[question]),
             })
@@ -345,11 +379,13 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
 
 /// Evaluates a query under a policy at the given time and phase.
 fn evaluate(asked: &NamedPolicy, question: &Question, when: &When, refusal: &Denial) -> Decision {
-    let alone = query::answer(&asked.policy, refusal, question, when);
+    let alone = *question;
     let question = &query::in_terms_of(&asked.policy, refusal, question);
     let answer: Answer = query::answer(&asked.policy, refusal, question, when);
     let allowed = answer.goes_ahead();
-    let is_reply = allowed && !alone.goes_ahead();
+    let is_reply = allowed
+        && alone != *question
+        && !query::answer(&asked.policy, refusal, &alone, when).goes_ahead();
     let decides = |case: &Case| {
         let refused = case.findings.iter().find(|finding| !finding.is_allowed());
         let permission =

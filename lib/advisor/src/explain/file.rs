@@ -1,36 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The part of an explanation that depends on the policy's file rules.
 
-use std::{collections::BTreeSet, path::Path};
+use std::collections::BTreeSet;
 
 use dsi_engine::{Reason, ScId, files::Closure, text::escape_unprintable};
-use dsp_schema::analysis::{
-    FileAddition, FileAnalysis, FileCause, FileFinding, FileQuestion, When,
-};
+use dsp_schema::analysis::{FileAddition, FileCause, FileFinding, FileQuestion, When};
 
-use super::report::{Decision, ProposedRules, element};
+use super::{
+    batch::Indexed,
+    report::{Decision, ProposedRules, element},
+};
 use crate::{
     event::{
         denial::Denial,
         file::{Obstacle, obstacle, question},
     },
-    file_scan::FileScan,
-    paths::{
-        access::FileAccess,
-        code::Running,
-        machine::Machine,
-        proposer::{Grant, Proposer},
-    },
-    policy::NamedPolicy,
+    paths::{access::FileAccess, code::Running, machine::Machine, proposer::Grant},
     text::xml_comment,
 };
 
 /// The most permissive result for the question of an event, and the question as it was asked.
 fn best_finding(
-    (asked, analysis): (&NamedPolicy, &FileAnalysis<'_>),
+    indexed: &Indexed<'_>,
     question: &FileQuestion,
     when: &When,
 ) -> Option<(FileQuestion, FileFinding)> {
+    let asked = indexed.named;
     let (mut question, model) = (question.clone(), asked.policy.model());
     // The event does not say why a file could not be read. For a strict zone, it is hardly ever a swap file.
     if question.closure == Closure::File
@@ -41,7 +36,7 @@ fn best_finding(
         question.closure = Closure::None;
     }
     let find = |question: &FileQuestion| {
-        let mut cases = analysis.answer(question, when).cases;
+        let mut cases = indexed.files().answer(question, when).cases;
         cases.sort_by_key(|case| {
             case.finding.reason == Reason::NoPermission || !case.finding.outcome.is_allowed()
         });
@@ -54,19 +49,19 @@ fn best_finding(
 
 /// Evaluates a question under a policy. What `files="audit"` only logs counts as denied, because it still needs a rule.
 pub(super) fn evaluate(
-    asked: &NamedPolicy,
+    indexed: &Indexed<'_>,
     question: &FileQuestion,
     when: &When,
 ) -> Option<Decision> {
-    let analysis = FileAnalysis::new(&asked.policy);
-    let (question, finding) = best_finding((asked, &analysis), question, when)?;
+    let asked = indexed.named;
+    let (question, finding) = best_finding(indexed, question, when)?;
     let is_audited = finding.reason == Reason::NoPermission && finding.outcome.is_allowed();
     Some(Decision {
         policy: asked.name.clone(),
         mode: asked.policy.model().mode.name(),
         allowed: finding.outcome.is_allowed() && !is_audited,
         rule: asked.rule(finding.rule),
-        text: analysis.in_words(&question, &finding, &asked.name),
+        text: indexed.files().in_words(&question, &finding, &asked.name),
         is_reply: false,
         is_audited,
     })
@@ -75,7 +70,8 @@ pub(super) fn evaluate(
 /// The decision of the newest policy, and the rule to add or why there is none.
 pub(super) fn advise(
     denial: &Denial,
-    newest: &NamedPolicy,
+    newest: &Indexed<'_>,
+    machine: &Machine<'_>,
     today: &When,
 ) -> (Option<Decision>, Option<Result<ProposedRules, String>>) {
     let Some(question) = question(denial) else {
@@ -92,16 +88,18 @@ pub(super) fn advise(
     let is_denied = now.as_ref().is_some_and(|now| !now.allowed);
     (
         now,
-        is_denied.then(|| propose(denial, newest, &question, today)),
+        is_denied.then(|| propose(denial, newest, machine, &question, today)),
     )
 }
 
 fn propose(
     denial: &Denial,
-    newest: &NamedPolicy,
+    indexed: &Indexed<'_>,
+    machine: &Machine<'_>,
     question: &FileQuestion,
     today: &When,
 ) -> Result<ProposedRules, String> {
+    let newest = indexed.named;
     let (names, zone) = (
         newest.policy.names(),
         newest.policy.policy().class_of(question.zone),
@@ -120,11 +118,7 @@ fn propose(
         remarks: Vec::new(),
         warning: None,
     };
-    let found = best_finding(
-        (newest, &FileAnalysis::new(&newest.policy)),
-        question,
-        today,
-    );
+    let found = best_finding(indexed, question, today);
     if found.is_some_and(|(_, it)| it.cause == FileCause::NotAProgram) {
         proposed
             .rules
@@ -140,11 +134,10 @@ fn propose(
         _ => denial,
     };
     let (access, mut running) = (FileAccess::of(event)?, Running::default());
-    let proposer = Proposer::new(&newest.policy).ok_or("out of memory")?;
+    let proposer = indexed.proposer().ok_or("out of memory")?;
     proposer.needs_rule(&access, event)?;
     running.note(event);
-    let scan = FileScan::new(Path::new("/"));
-    let mut plan = proposer.plan(&[access], &running, &Machine::new(&scan));
+    let mut plan = proposer.plan(&[access], &running, machine);
     if let Some((_, why)) = plan.left_out.pop() {
         return Err(why);
     }

@@ -4,32 +4,36 @@
 use dsi_engine::{Reason, ScId, host::HostId};
 use dsp_schema::analysis::{Addition, Question, When, Within};
 
-use super::report::ProposedRules;
+use super::{batch::Batch, report::ProposedRules};
 use crate::{event::denial::Denial, policy::NamedPolicy};
 
 /// The rule with `names` that allows a denied access, if there is one. It is tested against the policy.
 pub(super) fn propose(
     newest: &NamedPolicy,
+    batch: &Batch<'_>,
     question: &Question,
     name: &str,
 ) -> Option<ProposedRules> {
     let policy = Some(&newest.policy).filter(|it| it.model().uses_short_form())?;
     let question = policy.in_its_terms(question);
-    let addition = Addition {
-        grant: policy.grant_by_name(&question, name)?,
-        comment: None,
-        about: Vec::new(),
+    let test = || {
+        let addition = Addition {
+            grant: policy.grant_by_name(&question, name)?,
+            comment: None,
+            about: Vec::new(),
+        };
+        let proposal = policy.try_out(&newest.source, &[addition], &[]).ok()?;
+        let within = Within::of_hosts([name]);
+        let answer = proposal
+            .policy
+            .answer_within(&question, &When::default(), &within);
+        answer.goes_ahead().then_some(proposal.rules)
     };
-    let proposal = policy.try_out(&newest.source, &[addition], &[]).ok()?;
-    let within = Within::of_hosts([name]);
-    let answer = proposal
-        .policy
-        .answer_within(&question, &When::default(), &within);
-    answer.goes_ahead().then(|| ProposedRules {
+    Some(ProposedRules {
         policy: newest.name.clone(),
         zone: None,
         element: "",
-        rules: proposal.rules,
+        rules: batch.tested(question, Some(name)).or_else(test)?,
         remarks: vec![
             "the rule applies on every node, and covers each address that the name resolves to",
         ],

@@ -6,7 +6,10 @@ use dsp_schema::analysis::{
     Addition, Proposal, ProposalError, ProtocolAnalysis, ProtocolQuestion, When,
 };
 
-use super::report::{Decision, ProposedRules};
+use super::{
+    batch::Indexed,
+    report::{Decision, ProposedRules},
+};
 use crate::{
     event::{denial::Denial, protocol::ends, query::Query},
     policy::NamedPolicy,
@@ -14,11 +17,12 @@ use crate::{
 
 /// Evaluates a question under a policy.
 pub(super) fn evaluate(
-    asked: &NamedPolicy,
+    indexed: &Indexed<'_>,
     question: &ProtocolQuestion,
     when: &When,
 ) -> Option<Decision> {
-    let analysis = ProtocolAnalysis::new(&asked.policy);
+    let asked = indexed.named;
+    let analysis = indexed.protocols();
     // The denied cases come last.
     let finding = analysis
         .answer(question, when)
