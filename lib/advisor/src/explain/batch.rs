@@ -178,16 +178,20 @@ mod tests {
         file_scan::FileScan,
     };
 
-    const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
-  <zone name="web" ScID="10"/>
-  <allow from="web" to="23.0.0.1" tcp="443"/>
-  <deny from="web" to="23.0.0.2"/>
-</DSP>"#;
-
     fn context() -> Context {
+        // The limit is 1,024 ranges of ports.
+        let ports = String::from_iter((0..1020).map(|n| format!(" {}", 10_000 + 2 * n)));
+        let text = format!(
+            r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+              <zone name="web" ScID="10"/>
+              <allow from="web" to="23.0.0.1" tcp="443"/>
+              <deny from="web" to="23.0.0.2"/>
+              <allow from="web" to="23.0.0.200" tcp="{ports}"/>
+            </DSP>"#
+        );
         let named = || {
-            let model = dsp_schema::Policy::parse("p.xml", POLICY.as_bytes()).unwrap();
-            NamedPolicy::of("p.xml", POLICY.into(), model).unwrap()
+            let model = dsp_schema::Policy::parse("p.xml", text.as_bytes()).unwrap();
+            NamedPolicy::of("p.xml", text.clone().into(), model).unwrap()
         };
         Context {
             newest: Some(named()),
@@ -224,9 +228,20 @@ mod tests {
         let mut denials = Vec::from_iter((0..6).map(|address| connection(address, 443, "")));
         denials.extend((0..6).map(|address| connection(address, 443, "api.example.com")));
         denials.extend(["/srv/nonexistent/a/b", "/etc/shadow"].map(file));
-        // Together, the rules for this scan exceed the limit of ports.
-        denials.extend((0..70).map(|n| connection(9, 1000 + 2 * n, "")));
         let context = context();
+        // Together, the rules for this scan exceed the limit of ports.
+        let scan = Vec::from_iter((0..8).map(|n| connection(200, 1000 + 2 * n, "")));
+        let questions = scan
+            .iter()
+            .map(|denial| asked(denial, None).unwrap().question);
+        let newest = context.newest.as_ref().unwrap();
+        assert!(
+            newest
+                .policy
+                .propose(&newest.source, &Vec::from_iter(questions))
+                .is_err()
+        );
+        denials.extend(scan);
         let mut together = Vec::new();
         explain_denials(&denials, &context, |explained| {
             serde_json::to_value(explained).map(|json| together.push(json))
