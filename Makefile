@@ -154,7 +154,8 @@ fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for
 
 bench-commands: setup ## measure the time and memory of each dsictl command at 1, 10 and 100 times the usual input; writes target/bench/commands.json
 	@cargo build --locked --release --package dsictl --package dsi-ssd --bins --example dsi-fill-store
-	@bash -c '. scripts/lib.sh; install_missing time; scripts/bench/commands/main.py $(OPTIONS)'
+	@bash -c '. scripts/lib.sh; install_missing time'
+	@scripts/bench/commands/main.py $(OPTIONS)
 
 bench-containers: ## measure the time added to a container's start, and the memory after 1,000 starts; writes target/bench/container-*.json
 bench-containers: suites = container-starts
