@@ -13,7 +13,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
 
-from inputs import Size, events, flows
+from inputs import REPORTER, Size, events, flows
 
 PROTO = Path(__file__).resolve().parents[3] / "proto"
 # As in lib/api: the protocol's version, the events in a batch, and the batches that may be unacknowledged.
@@ -80,7 +80,7 @@ def report(size: Size, address: str) -> None:
         with channel:
             return response.FromString(channel.unary_unary(f"/dsi.v1.{route}")(request.SerializeToString(), timeout=300))
 
-    request = admin.CreateJoinTokenRequest(name="reporter")
+    request = admin.CreateJoinTokenRequest(name="reporter", snid=REPORTER)
     token = call(connect("admin/admin.key", "admin/admin.pem"), "Admin/CreateJoinToken", request, admin.CreateJoinTokenResponse)
     key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout node.key"
     run(size, "openssl", "req", "-new", *key.split(), "-subj", "/CN=reporter", "-outform", "DER", "-out", "node.csr")
@@ -97,7 +97,7 @@ def report(size: Size, address: str) -> None:
     with connect("node.key", "node.pem") as channel:
         send(hello={"protocol": PROTOCOL, "software_version": "2.0.0", "image_format": ANY_IMAGE})
         incoming = map(manager.ToManager.FromString, channel.stream_stream("/dsi.v1.Manager/Sync")(iter(outgoing.get, None)))
-        denials, records = events(size, "zones"), flows(size, joined.snid)
+        denials, records = events(size, "zones"), flows(size)
         sent = taken = 0
         while True:
             while sent < taken + WINDOW and (batch := list(islice(denials, BATCH))):

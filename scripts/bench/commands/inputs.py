@@ -18,6 +18,8 @@ SERVERS = 4
 TEAM = 10
 # The version that the benchmark's cluster gives to mixed.xml.
 ACTIVE = 2
+# The SnID of the node that reports the events and flows.
+REPORTER = 60_000
 
 
 @dataclass(frozen=True)
@@ -163,7 +165,7 @@ def events(size: Size, kind: str) -> Iterator[Record]:
     for number in range(size.events):
         client = pick(size.zones)
         event: Record = {
-            "id": f"1-0badcafe-{number}", "time_unix_ns": start + number, "node_name": "node-1", "node_snid": 1,
+            "id": f"{REPORTER}-0badcafe-{number}", "time_unix_ns": start + number, "node_snid": REPORTER,
             "reason": "no-permission", "class": "network", "permission": "connect", "hook": "socket_connect",
             "sscid": FIRST_ZONE + client, "ssnid": 1, "pid": 7, "comm": "app",
         }
@@ -192,7 +194,7 @@ def events(size: Size, kind: str) -> Iterator[Record]:
         yield event
 
 
-def flows(size: Size, node: int) -> Iterator[Record]:
+def flows(size: Size) -> Iterator[Record]:
     """Flows that mixed.xml allows, from all nodes to one."""
     pick = random.Random(3).randrange
     now_ms = time.time_ns() // 10**6
@@ -201,7 +203,7 @@ def flows(size: Size, node: int) -> Iterator[Record]:
         server = (client + 1 + pick(SERVERS)) % size.zones
         yield {
             "first_unix_ms": now_ms, "last_unix_ms": now_ms, "sscid": FIRST_ZONE + client, "ssnid": 1 + pick(size.zones),
-            "tscid": FIRST_ZONE + server, "tsnid": node, "protocol": 6, "port": port(server),
+            "tscid": FIRST_ZONE + server, "tsnid": REPORTER, "protocol": 6, "port": port(server),
             "verdict": "FLOW_VERDICT_ALLOWED", "policy_version": ACTIVE, "count": 1,
         }
 

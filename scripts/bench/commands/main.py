@@ -94,7 +94,7 @@ def measured(
     cost.seconds = round(usage.ru_utime + usage.ru_stime, 4)
     cost.mib = round(int((size.directory / "memory").read_text()) / 1024, 1)
     if process.returncode == 128 + signal.SIGKILL:
-        raise RuntimeError(f"killed after {cost.seconds:.0f} s of processor time; the limit is {limit} s")
+        raise RuntimeError(f"killed; the limit is {limit} s of processor time")
 
 
 def execute(command: list[str], size: Size, limit: int, stdin: IO[bytes] | int, output: IO[bytes]) -> tuple[Cost, int]:

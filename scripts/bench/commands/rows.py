@@ -4,7 +4,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from inputs import ACTIVE, FIRST_ZONE, SERVERS, Size
+from inputs import ACTIVE, FIRST_ZONE, REPORTER, SERVERS, Size
 
 Count = Callable[[Size], int]
 # The exit code for a change that is stored, and that offline nodes lack.
@@ -75,7 +75,7 @@ ROWS = [
     Row("policy can --policy @mixed.xml z0 write /var/lib/z1", "denied", code=1),
     Row("policy can --policy @addresses.xml z0 connect outside", "allowed", code=1),
     Row("policy can --policy @block-list.xml z0 connect outside --port 443", "denied by", code=1),
-    Row("policy can --policy @mesh.xml all connect all --port 7000", "allowed"),
+    Row("policy can --policy @mesh.xml z0 connect all --port 7000", "allowed"),
     Row("policy reach --policy @mixed.xml z0 z20", "z0 -> .* -> z20"),
     Row("policy reach --policy @block-list.xml z0 z20", "no chain leads", code=1),
     Row("policy reach --policy @mesh.xml z0 z20", "z0 -> z20"),
@@ -121,8 +121,8 @@ ROWS = [
     *(reading(f"policy apply --dry-run --force @{shape}.xml", "would cut off live flows") for shape in ("mixed-all-changed", "block-list", "mesh")),
     reading("policy learn --root empty", LEARNED, lambda size: SERVERS * size.zones),
     reading("policy learn --root empty --flows --policy @plain.xml", LEARNED, zones),
-    reading("explain 1-0badcafe-7", "1-0badcafe-7"),
-    reading("explain - <@zones.jsonl", "1-0badcafe-", events),
+    reading(f"explain {REPORTER}-0badcafe-7", "0badcafe-7"),
+    reading("explain - <@zones.jsonl", "0badcafe-", events),
     reading("audit ls", "would deny", events),
     reading("audit tail --replay 500 --count 500", "would deny", lambda _: 500),
     reading("flows --limit 0", "allowed", zones),
