@@ -122,12 +122,20 @@ impl Traffic {
 
 /// The item of `kernel` that grants what a question asks.
 pub(super) fn kernel_right(question: &Question) -> Option<KernelRight> {
-    let (access, _) = question.scope()?;
-    match access.deed {
+    let Question::Permission {
+        deed,
+        source,
+        target,
+        ..
+    } = *question
+    else {
+        return None;
+    };
+    match deed {
         Operation::System(permission) => Some(KernelRight::System(permission)),
         Operation::Chroot => Some(KernelRight::System(SystemPermission::SysAdmin)),
         Operation::Interface(interface) => Some(KernelRight::Interface(interface)),
-        Operation::Socket(SocketPermission::CreateUnmediated) if access.source == access.target => {
+        Operation::Socket(SocketPermission::CreateUnmediated) if source.scid == target.scid => {
             Some(KernelRight::Unmediated)
         }
         _ => None,

@@ -4,7 +4,7 @@
 
 use std::{
     cell::Cell,
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, HashMap, VecDeque},
     ffi::OsStr,
     fs::{self, Metadata},
     io::{self, Read as _},
@@ -34,7 +34,7 @@ const SYSTEM: &str = "/bin /dev /lib /lib32 /lib64 /libx32 /proc /sbin /sys /usr
 pub struct FileScan {
     root: PathBuf,
     /// Whether the file system at each of this machine's mount points is local.
-    mounts: BTreeMap<PathBuf, bool>,
+    mounts: HashMap<PathBuf, bool>,
     max_entries: usize,
     /// The time that further walks may take.
     time: Cell<Duration>,

@@ -99,8 +99,8 @@ pub struct Learner<'p> {
     ports: BTreeMap<[End; 2], BTreeSet<Question>>,
     /// The number of events that get no rule, by description and reason.
     left_out: BTreeMap<(String, String), u64>,
-    /// A cache of whether the policy allows a query.
-    known: BTreeMap<Question, bool>,
+    /// A cache of the queries that the policy allows.
+    allowed: BTreeSet<Question>,
     files: FileLearner<'p>,
     pub(super) protocols: ProtocolAccesses,
     pub(super) hosts: HostAccesses,
@@ -128,7 +128,7 @@ impl<'p> Learner<'p> {
             replies: BTreeMap::new(),
             ports: BTreeMap::new(),
             left_out: BTreeMap::new(),
-            known: BTreeMap::new(),
+            allowed: BTreeSet::new(),
             protocols: ProtocolAccesses::default(),
             hosts: HostAccesses::default(),
         }
@@ -254,13 +254,12 @@ impl<'p> Learner<'p> {
             all.add(seen);
             return Ok(());
         }
-        let is_allowed = !is_sctp
-            && (self.is_allowed(question)
-                || host.is_some_and(|it| self.is_allowed_by_name(&question, it)));
-        let rules = match is_sctp {
-            _ if is_allowed => Ok(Vec::new()),
-            true => self.policy.missing_for_association(&question),
-            false => self.policy.missing(&question),
+        let rules = if is_sctp {
+            self.policy.missing_for_association(&question)
+        } else if host.is_some_and(|name| self.is_allowed_by_name(&question, name)) {
+            Ok(Vec::new())
+        } else {
+            self.missing(question)
         };
         let rules = rules.map_err(|obstacle| match obstacle {
             Obstacle::Denied { rule } => format!(
@@ -296,7 +295,8 @@ impl<'p> Learner<'p> {
                 deed: Operation::Reply,
                 ..
             }
-        ) && (is_from_outside || !self.is_allowed(self.policy.narrowest(&question)))
+        ) && (is_from_outside
+            || self.missing(self.policy.narrowest(&question)) != Ok(Vec::new()))
         {
             if self.replies.len() >= MAX_WANTED && !self.replies.contains_key(&question) {
                 return Err(UNASKED.to_owned());
@@ -333,16 +333,20 @@ impl<'p> Learner<'p> {
         }
     }
 
-    /// Whether the policy allows an access. A staged grant does not count, because it exists to discover which rules
-    /// are needed.
-    fn is_allowed(&mut self, question: Question) -> bool {
-        if self.known.len() >= MAX_KNOWN {
-            self.known.clear();
+    /// The rules that an access lacks; none if the policy allows it. A staged grant does not count, because it exists to
+    /// discover which rules are needed.
+    fn missing(&mut self, question: Question) -> Result<Vec<(Grant, Question)>, Obstacle> {
+        if self.allowed.contains(&question) {
+            return Ok(Vec::new());
         }
-        *self.known.entry(question).or_insert_with(|| {
-            let answer = self.policy.answer(&question);
-            answer.goes_ahead() && !answer.rests_on_a_staged_grant()
-        })
+        let rules = self.policy.missing(&question)?;
+        if rules.is_empty() {
+            if self.allowed.len() >= MAX_KNOWN {
+                self.allowed.clear();
+            }
+            self.allowed.insert(question);
+        }
+        Ok(rules)
     }
 
     /// Records an access that needs a rule, unless a limit is reached.

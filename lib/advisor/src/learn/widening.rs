@@ -27,7 +27,7 @@ impl Widening {
             self.widen(source);
             self.widen(target);
             // No wider network opens a metadata service.
-            if policy.asks_for_metadata(question) {
+            if target.network != asked && policy.asks_for_metadata(question) {
                 target.network = asked;
             }
         }

@@ -28,6 +28,7 @@ pub(super) struct Code {
 pub(crate) struct Machine<'s> {
     scan: &'s FileScan,
     code: RefCell<HashMap<FilePath, Rc<Code>>>,
+    owners: RefCell<HashMap<FilePath, Option<u32>>>,
     users: RefCell<HashMap<FilePath, usize>>,
     marked: RefCell<HashMap<(FilePath, *const Names), bool>>,
 }
@@ -37,6 +38,7 @@ impl<'s> Machine<'s> {
         Self {
             scan,
             code: RefCell::default(),
+            owners: RefCell::default(),
             users: RefCell::default(),
             marked: RefCell::default(),
         }
@@ -44,7 +46,12 @@ impl<'s> Machine<'s> {
 
     /// The uid that owns a file; `None` if the machine lacks it.
     pub(super) fn owner(&self, path: &FilePath) -> Option<u32> {
-        Some(self.scan.metadata(&path_of(path.as_bytes()))?.uid())
+        let look = || Some(self.scan.metadata(&path_of(path.as_bytes()))?.uid());
+        *self
+            .owners
+            .borrow_mut()
+            .entry(path.clone())
+            .or_insert_with(look)
     }
 
     /// Whether a directory holds those of several users other than root.
