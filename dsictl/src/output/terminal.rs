@@ -39,6 +39,9 @@ impl<W: Write> Filter<W> {
 
 impl<W: Write> Write for Filter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if bytes.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\n')) {
+            return self.inner.write_all(bytes).map(|()| bytes.len());
+        }
         let text = String::from_utf8_lossy(bytes);
         let mut rest = &*text;
         while let Some((at, c)) = rest.char_indices().find(|(_, c)| is_filtered(*c)) {
