@@ -164,16 +164,25 @@ impl Grants {
 
     /// These packets have no labels, so each end is checked alone. `default` and the unchecked zones need no grant.
     fn read_protocols(&mut self, policy: &Compiled, products: &mut Products) {
+        // A rule whose other end is outside lets no packet pass between zones.
+        let mut with_nodes: BTreeMap<u8, BTreeSet<ScId>> = BTreeMap::new();
         for (_, access) in policy.model.accesses().filter(|(_, access)| access.allow) {
             for protocol in &access.traffic.protocols {
                 let ends = access.from.zones.iter().chain(&access.to.zones);
-                let zones = self.protocols.entry(*protocol).or_default();
-                zones.extend(ends.flat_map(Zones::iter).filter(|it| *it != ScId::DEFAULT));
+                let zones = ends.flat_map(Zones::iter).filter(|it| *it != ScId::DEFAULT);
+                let zones = Vec::from_iter(zones);
+                self.protocols.entry(*protocol).or_default().extend(&zones);
+                if access.from.zones.is_some() && access.to.zones.is_some() {
+                    with_nodes.entry(*protocol).or_default().extend(zones);
+                }
             }
         }
         for zones in self.protocols.values() {
+            let others = vec![ScId::DEFAULT, ScId::OUTSIDE];
+            products.both_ways(zones.iter().copied().collect(), others);
+        }
+        for zones in with_nodes.values() {
             let peers = zones.iter().chain(&self.unchecked).copied();
-            let peers = peers.chain([ScId::DEFAULT, ScId::OUTSIDE]);
             products.both_ways(zones.iter().copied().collect(), peers.collect());
         }
     }
