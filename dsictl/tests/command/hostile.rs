@@ -69,8 +69,7 @@ fn a_gigabyte_of_nesting_is_not_read_to_its_end() {
         let piece = "<a>".repeat(1 << 20);
         (0..342).try_for_each(|_| to.write_all(piece.as_bytes()))
     });
-    assert!(run.stderr.contains("larger than"), "{run:?}");
-    run.ends(1);
+    refused(run, "[too-large]");
 }
 
 #[test]
