@@ -232,17 +232,17 @@ impl Audit {
         if shared.readers.len() >= MAX_READERS {
             return Err(TooManyReaders);
         }
-        let (queue, events) = mpsc::channel(READER_QUEUE + ALARM_ROOM);
         let replay = usize::try_from(request.replay).unwrap_or(usize::MAX);
         let newest: Vec<_> = shared
             .ring
             .iter()
             .rev()
             .filter(|event| is_replayed(event))
-            .take(replay.min(READER_QUEUE / 2))
+            .take(replay)
             .collect();
+        let (queue, events) = mpsc::channel(newest.len() + READER_QUEUE + ALARM_ROOM);
         for event in newest.into_iter().rev() {
-            // Sending cannot fail: the subscriber's queue is new and twice as long as the longest replay.
+            // Sending cannot fail: the subscriber's queue is new, and has room for the replay.
             let _ = queue.try_send(event.clone());
         }
         shared.readers.push(Subscriber {

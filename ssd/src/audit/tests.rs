@@ -314,6 +314,18 @@ async fn replay_is_the_newest_in_order_and_filtered() {
 }
 
 #[tokio::test]
+async fn replay_is_limited_only_by_the_events_in_memory() {
+    let count = 2 * READER_QUEUE;
+    let (_directory, audit) = audit(count, 1 << 20);
+    take(&audit, 1, 1, 0..READER_QUEUE).await;
+    take(&audit, 1, 2, READER_QUEUE..count).await;
+    let mut events = audit.subscribe(tail(u32::MAX, 0)).unwrap();
+    take(&audit, 1, 3, [count]).await;
+    let expected = Vec::from_iter((0..=count).map(|id| id.to_string()));
+    assert_eq!(ids(&mut events), expected);
+}
+
+#[tokio::test]
 async fn slow_subscriber_loses_its_own_events_and_gets_their_count() {
     let (_directory, audit) = audit(4, 1 << 20);
     let mut slow = audit.subscribe(tail(0, 0)).unwrap();
