@@ -3,12 +3,16 @@
 //!
 //! A search takes every candidate for a link until the engine has refuted it. It measures the distances to the ends, and
 //! checks the shortest paths. If each of them has a refuted link, it measures again, and the shortest path is then longer.
+//! After [`MAX_GUESSES`] such rounds, it asks the engine while it measures, so that the next round is the last.
 
 use super::graph::Vertex;
 use super::{Chain, Reach, ReachQuestion};
 use crate::policy::Zones;
 use dsi_engine::ScId;
 use std::collections::{BTreeSet, HashSet, VecDeque};
+
+/// How often a search measures the distances without asking the engine. Each time may visit the whole graph.
+const MAX_GUESSES: usize = 8;
 
 /// A search between two sets of vertices.
 pub(super) struct Search<'r, 'p> {
@@ -78,8 +82,10 @@ impl<'p> Reach<'p> {
 impl Search<'_, '_> {
     /// The vertices of a shortest chain that is still open.
     pub(super) fn shortest(&mut self) -> Option<Vec<Vertex>> {
+        let mut rounds = 0;
         loop {
-            let mut distances = self.distances();
+            rounds += 1;
+            let mut distances = self.distances(rounds > MAX_GUESSES);
             let mut nearest = Vec::from_iter(self.starts.iter().copied());
             nearest.retain(|start| distances[*start].is_some());
             if nearest.is_empty() {
@@ -93,7 +99,8 @@ impl Search<'_, '_> {
     }
 
     /// For each vertex, how many candidates lie between it and an end. It goes no further than to the nearest starts.
-    fn distances(&self) -> Vec<Option<usize>> {
+    /// If it `is_exact`, only links count.
+    fn distances(&self, is_exact: bool) -> Vec<Option<usize>> {
         let graph = &self.reach.graph;
         let mut distances = vec![None; graph.zones.len()];
         self.ends.iter().for_each(|end| distances[*end] = Some(0));
@@ -110,13 +117,17 @@ impl Search<'_, '_> {
                     if distances[from].is_some() {
                         return false;
                     }
-                    if self.excluded.contains(&(from, to)) {
+                    let is_start = self.starts.contains(&from);
+                    if self.closed[from] && !is_start {
+                        return false;
+                    }
+                    if self.excluded.contains(&(from, to))
+                        || is_exact && !self.reach.is_linked(graph.zones[from], graph.zones[to])
+                    {
                         return true;
                     }
-                    if self.starts.contains(&from) {
+                    if is_start {
                         length = distance + 1;
-                    } else if self.closed[from] {
-                        return false;
                     }
                     distances[from] = Some(distance + 1);
                     waiting.push_back((from, distance + 1));

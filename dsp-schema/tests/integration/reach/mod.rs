@@ -189,3 +189,18 @@ fn excepting_one_account_leaves_the_others_as_bridges() {
         ["network answer"]
     );
 }
+
+#[test]
+fn a_long_chain_is_found_although_each_zone_seems_to_have_a_shortcut() {
+    // A grant of another protocol makes `default` a candidate, but this one has a peer outside.
+    let zones = (0..30).map(|n| {
+        format!(
+            "<zone name='z{n}' ScID='{}'/><allow from='z{n}' to='192.0.2.1' protocols='gre'/>",
+            100 + n
+        )
+    });
+    let steps = (1..30).map(|n| format!("<allow from='z{}' to='z{n}' tcp='80'/>", n - 1));
+    let rules = String::from_iter(zones.chain(steps));
+    assert_eq!(kinds(&rules, "z0 reach z29"), [["network"; 29].join(" ")]);
+    assert_eq!(kinds(&rules, "z0 reach a"), [""; 0]);
+}
