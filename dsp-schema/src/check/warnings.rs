@@ -7,7 +7,7 @@ use super::consent::Sides;
 use super::{containers, workloads};
 use crate::diagnostics::{Collector, Diagnostics, Problem, Source, zone_in_words};
 use crate::input::{encoding, files, stored};
-use crate::policy::{Body, Class, KernelRight, Nodes, Piece, Policy, Rule, Sets, Zones};
+use crate::policy::{Body, Class, KernelRight, Network, Nodes, Piece, Policy, Rule, Sets, Zones};
 use crate::text::rfc3339;
 use dsi_engine::permission::{ASSOCIATE, CLOSED, REQUEST};
 use dsi_engine::unix::{UNIX_MASK, is_zone_socket};
@@ -276,11 +276,20 @@ fn idle(policy: &Policy, found: &mut Collector) {
     }
     let has_names = |rule: &Rule| matches!(&rule.body, Body::Access(it) if it.has_names());
     // With more than `MOST_COMPARED` rules, only rules that name the same zones are compared.
-    let mut alike: HashMap<_, Vec<_>> = HashMap::new();
     let few = said.len() <= MOST_COMPARED;
-    let key = |one: &Piece<'_>| (!few).then(|| (one.ends.source.clone(), one.ends.target.clone()));
-    for piece in said.iter().filter(|(rule, _)| !has_names(rule)) {
-        alike.entry(key(&piece.1)).or_default().push(piece);
+    let zones =
+        |one: &Piece<'_>| (!few).then(|| (one.ends.source.clone(), one.ends.target.clone()));
+    // The positions of the pieces by their zones and by each of their networks, or by `None` if they name none.
+    let mut alike: HashMap<_, HashMap<Option<Network>, Vec<usize>>> = HashMap::new();
+    for (at, (rule, piece)) in said.iter().enumerate() {
+        if has_names(rule) {
+            continue;
+        }
+        let by_network = alike.entry(zones(piece)).or_default();
+        let networks = piece.networks().iter().copied().map(Some);
+        for network in networks.chain(piece.networks().is_empty().then_some(None)) {
+            by_network.entry(network).or_default().push(at);
+        }
     }
     let mut steps = 0;
     for pieces in said.chunk_by(|(a, _), (b, _)| a.id == b.id) {
@@ -291,13 +300,21 @@ fn idle(policy: &Policy, found: &mut Collector) {
         }
         let (mut covers, is_named) = (Vec::new(), has_names(rule));
         for (_, one) in pieces {
-            let others = alike.get(&key(one)).map_or(&[][..], Vec::as_slice);
-            let others = &others[..others.len().min(MOST_COMPARED)];
+            // A piece that covers this one names no network, or all of its networks.
+            let by_network = alike.get(&zones(one));
+            let networks = one.networks().first().copied().map(Some).into_iter();
+            let lists = networks
+                .chain([None])
+                .filter_map(|network| by_network?.get(&network));
+            let mut positions =
+                Vec::from_iter(lists.flat_map(|list| list.iter().take(MOST_COMPARED)));
+            positions.sort();
+            let others = Vec::from_iter(positions.into_iter().map(|at| &said[*at]));
             steps += others.len() * one.steps();
             if steps > MOST_STEPS {
                 return;
             }
-            covers.push(Cover::of(rule, one, others, is_named));
+            covers.push(Cover::of(rule, one, &others, is_named));
         }
         let by_all = |by: fn(&Cover<'_>) -> bool| covers.iter().all(by);
         if let Some(by) = covers[0]

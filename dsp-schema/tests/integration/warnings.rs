@@ -77,6 +77,23 @@ fn unused_names_cause_warnings() {
 }
 
 #[test]
+fn a_repeated_rule_is_found_behind_thousands_for_other_addresses() {
+    let rule = |n: u32| {
+        let address = std::net::Ipv4Addr::from_bits(0x1700_0000 + 2 * n);
+        let said = format!("<address>{address}</address><grant>connect</grant>");
+        network("ten", "outside", &said)
+    };
+    let rules = String::from_iter((0..4000).map(rule));
+    silent("", &rules);
+    warned(
+        "",
+        &(rules + &rule(3999)),
+        "repeated-rule",
+        "network_permission",
+    );
+}
+
+#[test]
 fn rules_that_decide_nothing() {
     let (grant, deny) = ("<grant>send connect</grant>", "<deny>send connect</deny>");
     let rules = network("both", "10", deny) + &network("20", "ten", grant);
