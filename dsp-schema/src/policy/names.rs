@@ -7,7 +7,8 @@ use super::sets::Sets;
 use super::whole::Policy;
 use dsi_engine::image::AccountRange;
 use dsi_engine::{Accounts, ScId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::OnceLock;
 
 /// Where a rule comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -44,6 +45,19 @@ pub struct Names {
     /// The `names` of each rule that has some.
     #[serde(skip)]
     hosts: BTreeMap<u32, Vec<String>>,
+    #[serde(skip)]
+    by_name: ByName,
+}
+
+/// The inverse of [`Names::contexts`], which the first search builds.
+#[derive(Clone, Debug, Default, Eq)]
+struct ByName(OnceLock<HashMap<String, u32>>);
+
+/// The same names are equal, whether or not they have been searched.
+impl PartialEq for ByName {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl Policy {
@@ -83,6 +97,7 @@ impl Policy {
             hosts: hosts
                 .map(|(rule, it)| (rule.id, it.names.clone()))
                 .collect(),
+            by_name: ByName::default(),
         }
     }
 }
@@ -121,7 +136,13 @@ impl Names {
 
     /// The declared zone, class or account that has this name.
     pub fn find(&self, name: &str) -> Option<ScId> {
-        let declared = |name| self.contexts().find(|it| it.1 == name).map(|it| it.0);
+        let by_name = self.by_name.0.get_or_init(|| {
+            let contexts = self.contexts();
+            contexts
+                .map(|(scid, name)| (name.to_owned(), scid))
+                .collect()
+        });
+        let declared = |name: &str| by_name.get(name).copied();
         declared(name).map(ScId).or_else(|| {
             let (class, user) = name.split_once('/')?;
             self.class(declared(class)?)?.zone_of(user.parse().ok()?)
@@ -216,6 +237,7 @@ impl Names {
         Self {
             sets: Sets::default(),
             hosts: BTreeMap::new(),
+            by_name: ByName::default(),
             ..self
         }
     }

@@ -57,15 +57,19 @@ impl Reader<'_> {
         let name = part(peer, peer.text.len() - name.len()..peer.text.len());
         let is_bare = name.text.len() == peer.text.len();
         let is_address = name.text.contains(':') || !name.text.contains(char::is_alphabetic);
-        let sets = names.sets.addresses.keys().map(String::as_str);
-        let zones = self.zone_names().filter(|it| is_bare && it.contains('.'));
-        let like = nearest(&name.text, sets.chain(zones)).map(str::to_owned);
         let has_dot = name.text.contains('.');
+        let is_zone = is_bare && (!has_dot || names.find(&name.text).is_some());
+        if is_address || is_zone || name.text.contains('@') {
+            return None;
+        }
+        let sets = names.sets.addresses.keys().map(String::as_str);
+        let zones = is_bare.then(|| self.zone_names().filter(|zone| zone.contains('.')));
+        let like = nearest(&name.text, sets.chain(zones.into_iter().flatten())).map(str::to_owned);
         let is_meant = match is_bare {
-            true => has_dot && like.is_none(),
+            true => like.is_none(),
             false => has_dot || like.is_some(),
         };
-        if is_address || name.text.contains('@') || !is_meant {
+        if !is_meant {
             return None;
         }
         peer.text = "outside".to_owned();
