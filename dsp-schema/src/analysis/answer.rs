@@ -242,8 +242,8 @@ impl Compiled {
         named: &Matches<'_>,
     ) -> Answer {
         let family = access.deed.family();
-        let claims = self.claims.between(family, access.source, access.target);
-        let claims = claims.chain(named.claims.iter().copied());
+        let claims = self.claims.near(family, &access, asked.addresses());
+        let claims = claims.into_iter().chain(named.claims.iter().copied());
         let claims = ByPath::of(access.deed, claims.map(|claim| (0, claim)));
         let of = |path: &str| {
             let ask = |at: &Point| named.ask(&self.policy(), &access, at, path);

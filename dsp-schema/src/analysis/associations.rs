@@ -8,7 +8,6 @@ use super::compiled::Compiled;
 use super::grant::{Grant, Obstacle};
 use super::operation::{AccessRequest, Family};
 use super::partition::Held;
-use super::proposal::{Proposal, ProposalError, additions};
 use super::question::{Question, When, Within};
 use super::space::{Point, Space};
 use dsi_engine::protocols::{Far, Opener};
@@ -30,8 +29,9 @@ impl Compiled {
     ) -> Option<(AccessRequest, Space, Vec<Held<'_>>)> {
         let (access, space) = question.scope()?;
         let claims = self.association_claims();
-        let claims = claims.between(Family::Association, access.source, access.target);
-        Some((access, space, claims.map(|it| (0, it)).collect()))
+        let claims = claims.near(Family::Association, &access, space.addresses());
+        let held = claims.into_iter().map(|claim| (0, claim));
+        Some((access, space, held.collect()))
     }
 
     /// As [`Self::answer_within`], for an SCTP association in place of the connection that `question` asks about.
@@ -88,23 +88,6 @@ impl Compiled {
         rules
             .map(|(_, about)| Ok((self.association_grant(&about)?, about)))
             .collect()
-    }
-
-    /// As [`Self::propose`], for the association.
-    ///
-    /// # Errors
-    /// See [`ProposalError`].
-    pub fn propose_association(
-        &self,
-        source: &[u8],
-        question: &Question,
-    ) -> Result<Proposal, ProposalError> {
-        let additions = additions(self.missing_for_association(question)?);
-        let proposal = self.try_out(source, &additions, &[])?;
-        match proposal.policy.allows_association(question) {
-            true => Ok(proposal),
-            false => Err(ProposalError::Refused),
-        }
     }
 
     /// Whether the association is allowed on every node and at any time that the question leaves open.

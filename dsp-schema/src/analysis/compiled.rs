@@ -102,6 +102,11 @@ impl Compiled {
         Image::from_validated(&self.image, self.meta).needs_pod_networks()
     }
 
+    /// Whether the policy uses the short form.
+    pub const fn uses_short_form(&self) -> bool {
+        self.short_form
+    }
+
     /// The policy as it was written.
     pub const fn model(&self) -> &policy::Policy {
         &self.model

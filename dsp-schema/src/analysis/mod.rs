@@ -39,6 +39,7 @@ mod query;
 mod question;
 mod reach;
 mod set;
+mod set_index;
 mod sets;
 mod space;
 mod syntax;

@@ -8,6 +8,7 @@
 use super::claims::Claim;
 use super::set::{Ranges, Set};
 use super::space::{DIMENSIONS, Space};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A [`Claim`], and the index of the policy that makes it, of two compared policies.
@@ -41,10 +42,12 @@ pub(super) fn survey<'c>(
     skip: &dyn Fn(&[Held<'c>], usize) -> bool,
     leaf: &mut dyn FnMut(&Space, &[Held<'c>]),
 ) {
-    let mut part = domain.clone();
-    descend(claims, 0, &mut part, skip, leaf);
+    if !skip(claims, 0) {
+        descend(claims, 0, &mut domain.clone(), skip, leaf);
+    }
 }
 
+/// Splits a region that is not skipped along the dimensions from `dimension` on.
 fn descend<'c>(
     claims: &[Held<'c>],
     dimension: usize,
@@ -52,14 +55,19 @@ fn descend<'c>(
     skip: &dyn Fn(&[Held<'c>], usize) -> bool,
     leaf: &mut dyn FnMut(&Space, &[Held<'c>]),
 ) {
-    if skip(claims, dimension) {
-        return;
-    }
     if dimension == DIMENSIONS {
         leaf(part, claims);
         return;
     }
-    let whole = part.0[dimension].clone();
+    let next = dimension + 1;
+    let has_side = |(_, claim): &Held<'c>| claim.sides[dimension].is_some();
+    if !claims.iter().any(has_side) {
+        if !skip(claims, next) {
+            descend(claims, next, part, skip, leaf);
+        }
+        return;
+    }
+    let whole = std::mem::take(&mut part.0[dimension]);
     let (mut everywhere, mut limited) = (Vec::new(), Vec::new());
     for held @ (_, claim) in claims {
         match &claim.sides[dimension] {
@@ -67,18 +75,27 @@ fn descend<'c>(
             None => everywhere.push(*held),
         }
     }
-    if limited.is_empty() {
-        return descend(claims, dimension + 1, part, skip, leaf);
-    }
     for (covering, ranges) in slices(limited.iter().map(|(_, side)| side)) {
+        let covering = covering.iter().map(|n| &limited[*n].0);
+        let kept: Vec<Held<'c>> = covering.chain(&everywhere).copied().collect();
+        // The slice that no claim covers is as long as the region, so it is computed only if it is needed.
+        if skip(&kept, next) {
+            continue;
+        }
         part.0[dimension] = whole.intersection(&Set::of(ranges));
         if !part.0[dimension].is_empty() {
-            let covering = covering.iter().map(|n| &limited[*n].0);
-            let kept: Vec<Held<'c>> = covering.chain(&everywhere).copied().collect();
-            descend(&kept, dimension + 1, part, skip, leaf);
+            descend(&kept, next, part, skip, leaf);
         }
     }
     part.0[dimension] = whole;
+}
+
+/// A place where a range of the set with this index begins, or has ended. The order lets many sets with the same range
+/// enter and leave a sorted list at its end.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Edge {
+    Leave(Reverse<usize>),
+    Enter(usize),
 }
 
 /// Groups all numbers by which of the sets `sides` contain them. Each key lists the indexes of those sets in ascending
@@ -87,8 +104,11 @@ pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<u
     let mut edges = Vec::new();
     for (n, side) in sides.enumerate() {
         for (first, last) in side.ranges() {
-            edges.push((*first, n));
-            edges.extend(last.checked_add(1).map(|next| (next, n)));
+            edges.push((*first, Edge::Enter(n)));
+            edges.extend(
+                last.checked_add(1)
+                    .map(|next| (next, Edge::Leave(Reverse(n)))),
+            );
         }
     }
     // The stable sort merges the sets, which are sorted already.
@@ -100,17 +120,16 @@ pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<u
     };
     let mut within = Vec::new();
     let mut first = 0;
-    for (edge, n) in edges {
-        if edge > first {
-            add(&within, (first, edge - 1));
-            first = edge;
+    for (number, edge) in edges {
+        if number > first {
+            add(&within, (first, number - 1));
+            first = number;
         }
-        // The ranges of one set never touch, so each range boundary either enters or leaves that set.
-        match within.binary_search(&n) {
-            Ok(at) => {
-                within.remove(at);
+        match edge {
+            Edge::Enter(n) => within.insert(within.partition_point(|other| *other < n), n),
+            Edge::Leave(Reverse(n)) => {
+                within.remove(within.partition_point(|other| *other < n));
             }
-            Err(at) => within.insert(at, n),
         }
     }
     add(&within, (first, u128::MAX));

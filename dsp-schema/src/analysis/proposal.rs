@@ -3,26 +3,22 @@
 //! compiled, queried and compared with the original. A proposal allows what was requested, and nothing beyond what its
 //! rules state.
 
-mod index;
-
-use self::index::SetIndex;
 use super::allow;
-use super::answer::Finding;
 use super::change::{Change, ChangeKind};
 use super::comparison::{PolicyChange, PolicyDifference};
 use super::compiled::{AnalysisError, Compiled};
 use super::decisions;
 use super::grant::{Grant, Obstacle};
 use super::insert::{Addition, with_rules};
-use super::operation::{AccessRequest, Family, Operation};
+use super::operation::{AccessRequest, Operation};
 use super::partition::coalesce;
 use super::paths::covers;
 use super::question::Question;
-use super::set::Set;
-use super::space::{ADDRESS, Point, Space};
+use super::set_index::SetIndex;
+use super::space::Space;
 use crate::diagnostics::Diagnostics;
 use crate::input::{encoding, files};
-use dsi_engine::{ScId, SystemPermission};
+use dsi_engine::SystemPermission;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Proposed rules that have been verified.
@@ -110,7 +106,8 @@ impl Compiled {
         let document = crate::Policy::parse_with("proposal", &source, self.model.defaults)
             .map_err(|faults| ProposalError::Faults(Box::new(faults)))?;
         let policy = Self::of(document)?;
-        if !policy.allows_all(questions) {
+        let is_allowed = |question| policy.answer(question).goes_ahead();
+        if !questions.iter().all(is_allowed) {
             return Err(ProposalError::Refused);
         }
         let mut about = Vec::new();
@@ -130,48 +127,6 @@ impl Compiled {
             }),
             more => Err(ProposalError::Beyond(more)),
         }
-    }
-
-    /// Whether every question [goes ahead](super::Answer::goes_ahead).
-    fn allows_all(&self, questions: &[Question]) -> bool {
-        let mut with_outside: BTreeMap<AccessRequest, Vec<Space>> = BTreeMap::new();
-        for question in questions {
-            match question.scope() {
-                Some((access, space))
-                    if access.deed.family() == Family::Network
-                        && [access.source, access.target].contains(&ScId::OUTSIDE) =>
-                {
-                    with_outside.entry(access).or_default().push(space);
-                }
-                _ if self.answer(question).goes_ahead() => {}
-                _ => return false,
-            }
-        }
-        let mut with_outside = with_outside.into_iter();
-        with_outside.all(|(access, spaces)| self.allows_addresses(access, &spaces))
-    }
-
-    /// The same for regions of one access to or from outside. A zone may have a rule for each of thousands of addresses,
-    /// so each region is split only along the claims about its own.
-    fn allows_addresses(&self, access: AccessRequest, spaces: &[Space]) -> bool {
-        let asked = Set::from_iter(spaces.iter().map(|space| space.addresses().clone()));
-        let claims = self
-            .claims
-            .between(Family::Network, access.source, access.target);
-        let claims = Vec::from_iter(claims.filter(|claim| claim.names(access.deed.bits())));
-        let addresses = Vec::from_iter(claims.iter().map(|claim| match &claim.sides[ADDRESS] {
-            Some(addresses) => addresses.intersection(&asked),
-            None => asked.clone(),
-        }));
-        let index = SetIndex::of(addresses.iter());
-        let ask = |at: &Point| access.ask_of_path(&self.policy(), at, "");
-        spaces.iter().all(|space| {
-            let near = index.intersecting(space.addresses()).into_iter();
-            let near = near.map(|n| (0, claims[n])).collect();
-            let cases = self.cases(access, space, "", near, &ask);
-            let mut findings = cases.iter().flat_map(|(findings, _)| findings);
-            findings.all(Finding::is_allowed)
-        })
     }
 
     /// Counts the changes in `after` that none of the questions covers, or that do not allow an access.
@@ -267,7 +222,7 @@ impl Compiled {
 }
 
 /// One addition for each distinct rule.
-pub(super) fn additions(rules: Vec<(Grant, Question)>) -> Vec<Addition> {
+fn additions(rules: Vec<(Grant, Question)>) -> Vec<Addition> {
     let mut additions: Vec<Addition> = Vec::new();
     for (grant, about) in rules {
         match additions.iter_mut().find(|had| had.grant == grant) {

@@ -2,39 +2,52 @@
 //! Sets of numbers as ranges: nodes, ports and addresses alike. Exact, whatever their size: "every IPv6 address but
 //! one" is two ranges.
 
+use smallvec::SmallVec;
+
 /// Ranges, each by its first and its last number.
 pub(super) type Ranges = Vec<(u128, u128)>;
 
 /// A set of numbers, as ascending ranges (first, last) that neither overlap nor touch. Equal sets therefore compare equal.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Set(Vec<(u128, u128)>);
+/// Most sets have one range, which needs no allocation.
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Set(SmallVec<[(u128, u128); 1]>);
+
+/// The derived method would copy range by range.
+impl Clone for Set {
+    fn clone(&self) -> Self {
+        Self(SmallVec::from_slice(&self.0))
+    }
+}
 
 impl Set {
     /// The numbers of a range; none if the last is below the first.
     pub fn range(first: u128, last: u128) -> Self {
-        Self::of(vec![(first, last)])
+        match first <= last {
+            true => Self(SmallVec::from_buf([(first, last)])),
+            false => Self::default(),
+        }
     }
 
     /// The set with one number.
     pub fn one(number: u128) -> Self {
-        Self(vec![(number, number)])
+        Self::range(number, number)
     }
 
     /// The numbers of ranges in any order, which may overlap.
     pub(crate) fn of(mut ranges: Vec<(u128, u128)>) -> Self {
         ranges.retain(|(first, last)| first <= last);
         ranges.sort_unstable();
-        let mut whole: Vec<(u128, u128)> = Vec::with_capacity(ranges.len().min(1));
+        let mut whole = Self::default();
         for (first, last) in ranges {
-            match whole.last_mut() {
+            match whole.0.last_mut() {
                 // Adjacent ranges are merged too.
                 Some((_, end)) if end.checked_add(1).is_none_or(|next| first <= next) => {
                     *end = last.max(*end);
                 }
-                _ => whole.push((first, last)),
+                _ => whole.0.push((first, last)),
             }
         }
-        Self(whole)
+        whole
     }
 
     /// The same for ranges of ScIDs, SnIDs or ports.
@@ -91,7 +104,7 @@ impl Set {
     /// The numbers that are in both sets.
     pub fn intersection(&self, other: &Self) -> Self {
         let (mut a, mut b) = (self.0.as_slice(), other.0.as_slice());
-        let mut common = Vec::new();
+        let mut common = SmallVec::new();
         while let ([(a_first, a_last), a_rest @ ..], [(b_first, b_last), b_rest @ ..]) = (a, b) {
             let (first, last) = (*a_first.max(b_first), *a_last.min(b_last));
             if first <= last {
@@ -110,7 +123,7 @@ impl Set {
 
     /// The numbers that are in this set and not in the other.
     pub fn minus(&self, other: &Self) -> Self {
-        let mut gaps = Vec::with_capacity(other.0.len() + 1);
+        let mut gaps = SmallVec::with_capacity(other.0.len() + 1);
         let mut next = Some(0);
         for (first, last) in &other.0 {
             if let (Some(start), Some(end)) = (next, first.checked_sub(1))

@@ -448,3 +448,35 @@ fn a_remedy_for_a_short_policy_is_an_allow_wherever_that_can_say_it() {
         assert_eq!(verdict, Verdict::Allowed, "{asked}");
     }
 }
+
+#[test]
+fn a_zone_with_a_rule_for_each_address_gets_the_answers_of_wider_rules_too() {
+    let each = (0..100).map(|n| format!(r#"<allow from="web" to="23.0.0.{}" tcp="443"/>"#, 2 * n));
+    let policy = compiled(&format!(
+        r#"{DECLARED}{}<allow from="web" to="outside" tcp="80"/><deny from="web" to="23.0.0.64/28"/>
+        <allow from="all" to="23.0.0.128/26" tcp="8080"/>"#,
+        String::from_iter(each)
+    ));
+    let verdict = |peer: &str, port: u16| {
+        let question = access(&policy, &format!("web connect outside:{peer} port {port}"));
+        policy.answer(&question).verdict()
+    };
+    for n in 0..256 {
+        let is_listed = n < 200 && n % 2 == 0;
+        for (port, is_granted) in [
+            (443, is_listed),
+            (80, true),
+            (8080, (128..192).contains(&n)),
+        ] {
+            let is_allowed = verdict(&format!("23.0.0.{n}"), port) == Verdict::Allowed;
+            assert_eq!(
+                is_allowed,
+                is_granted && !(64..80).contains(&n),
+                "{n} {port}"
+            );
+        }
+    }
+    for port in [80, 443, 8080] {
+        assert_eq!(verdict("23.0.0.0/24", port), Verdict::Depends, "{port}");
+    }
+}

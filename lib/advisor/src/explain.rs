@@ -11,6 +11,7 @@ mod host;
 mod program;
 mod protocol;
 mod report;
+mod trial;
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -26,6 +27,7 @@ use dsp_schema::{
 use self::{
     batch::{Batch, Indexed},
     report::{Decision, End, ProposedRules, Why},
+    trial::Access,
 };
 use crate::{
     event::{
@@ -60,6 +62,17 @@ pub struct Context {
     pub now: u64,
 }
 
+impl Context {
+    /// The current time, and the current phase of a node.
+    fn today(&self, node: u32) -> When {
+        When {
+            phase: self.phases.get(&node).copied(),
+            time: Some(self.now),
+            ..When::default()
+        }
+    }
+}
+
 /// Explains a denial.
 pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
     let scan = FileScan::new(Path::new("/"));
@@ -74,7 +87,7 @@ pub fn explain_denials<E>(
     mut each: impl FnMut(Explanation) -> Result<(), E>,
 ) -> Result<(), E> {
     let scan = FileScan::new(Path::new("/"));
-    let mut batch = Batch::new(policies, Machine::new(&scan));
+    let batch = Batch::new(policies, Machine::new(&scan));
     batch.test_rules(denials);
     denials
         .iter()
@@ -118,11 +131,7 @@ fn explain(refusal: Denial, batch: &Batch<'_>) -> Explanation {
         Some(view) => (viewed_decision(&refusal, view), None),
         None => original_decision(&refusal, batch, original, of_protocol),
     };
-    let today = When {
-        phase: policies.phases.get(&refusal.node_snid).copied(),
-        time: Some(policies.now),
-        ..When::default()
-    };
+    let today = policies.today(refusal.node_snid);
     let (now, allow, no_rule) = match (&batch.newest, &question, &of_protocol) {
         (Some(Indexed { named: newest, .. }), ..) if let Some(rule) = reserving(newest) => {
             let rule = newest.policy.rule_in_words(rule, &newest.name);
@@ -136,7 +145,7 @@ fn explain(refusal: Denial, batch: &Batch<'_>) -> Explanation {
             let now = protocol::evaluate(indexed, asked, &today);
             let is_denied = now.as_ref().is_some_and(|now| !now.allowed);
             match is_denied
-                .then(|| protocol::propose(newest, asked, &today))
+                .then(|| protocol::propose(indexed, batch, asked, refusal.node_snid))
                 .transpose()
             {
                 Ok(allow) => (now, allow, None),
@@ -150,13 +159,13 @@ fn explain(refusal: Denial, batch: &Batch<'_>) -> Explanation {
                 Err(why) => (now, None, Some(why)),
             }
         }
-        (Some(Indexed { named: newest, .. }), Some(asked), _) => {
+        (Some(indexed @ Indexed { named: newest, .. }), Some(asked), _) => {
             let said = evaluate(newest, &asked.question, &today, &refusal);
-            let by_name = || host::propose(newest, batch, &asked.question, refusal.host()?);
+            let by_name = || host::propose(indexed, batch, &asked.question, refusal.host()?);
             let proposed = || match refusal.is_association() {
-                true => protocol::propose_association(newest, asked, &refusal)
+                true => protocol::propose_association(indexed, batch, asked, &refusal)
                     .map_err(|error| why_no_rule(newest, None, &error)),
-                false => by_name().map_or_else(|| propose(newest, batch, asked, refusal.pid), Ok),
+                false => by_name().map_or_else(|| propose(indexed, batch, asked, refusal.pid), Ok),
             };
             match (!said.allowed).then(proposed) {
                 None => (Some(said), None, None),
@@ -287,14 +296,14 @@ fn original_decision(
 
 /// The narrowest rules with which a policy allows a query, or why there are none.
 fn propose(
-    newest: &NamedPolicy,
+    indexed: &Indexed<'_>,
     batch: &Batch<'_>,
     asked: &Query,
     pid: u32,
 ) -> Result<ProposedRules, String> {
+    let newest = indexed.named;
     let question = query::lasting(newest.policy.in_its_terms(&asked.question), pid)?;
-    let test = || Ok(newest.policy.propose(&newest.source, &[question])?.rules);
-    match batch.tested(question, None).map_or_else(test, Ok) {
+    match batch.rules_for(indexed, Access::Plain(question)) {
         Ok(rules) => {
             let mut remarks: Vec<&str> = asked.taken_in(&question).into_iter().collect();
             remarks.extend(query::generalised(&question, &newest.policy));

@@ -2,19 +2,21 @@
 //! What the explanations of many denials share, so that none repeats the work that grows with the policy.
 
 use std::{
-    cell::OnceCell,
-    collections::{BTreeMap, BTreeSet, HashMap},
+    cell::{OnceCell, RefCell},
+    collections::{BTreeMap, BTreeSet},
 };
 
-use dsp_schema::analysis::{
-    Addition, FileAnalysis, Grant, ProposalError, ProtocolAnalysis, Question, When, Within,
-};
+use dsp_schema::analysis::{FileAnalysis, ProposalError, ProtocolAnalysis};
 
-use super::Context;
+use super::{
+    Context,
+    trial::{Access, Trial},
+};
 use crate::{
     bisect,
     event::{
         denial::Denial,
+        protocol,
         query::{asked, is_for_the_rules, lasting},
     },
     paths::{machine::Machine, proposer::Proposer},
@@ -56,19 +58,13 @@ impl<'c> Indexed<'c> {
     }
 }
 
-/// An access that a rule should allow, with the name of its host if the rule should name that.
-type Access = (Question, Option<String>);
-
-/// The rules for one access, each with the decisions that it may change.
-type Trial = (Access, Vec<(Grant, Option<Question>)>);
-
 pub(super) struct Batch<'c> {
     pub(super) context: &'c Context,
     pub(super) newest: Option<Indexed<'c>>,
     pub(super) versions: BTreeMap<u64, Indexed<'c>>,
     pub(super) machine: Machine<'c>,
     /// The XML of the rules that have passed their test.
-    tested: HashMap<Access, Vec<String>>,
+    tested: RefCell<BTreeMap<Access, Vec<String>>>,
 }
 
 impl<'c> Batch<'c> {
@@ -82,88 +78,72 @@ impl<'c> Batch<'c> {
             newest: context.newest.as_ref().map(Indexed::of),
             versions: versions.collect(),
             machine,
-            tested: HashMap::new(),
+            tested: RefCell::default(),
         }
     }
 
     /// Tests the rules for many denials together, because each test compiles the whole policy. Rules that fail are left
     /// to the explanation, which says why.
-    pub(super) fn test_rules(&mut self, denials: &[Denial]) {
-        let Some(newest) = &self.context.newest else {
+    pub(super) fn test_rules(&self, denials: &[Denial]) {
+        let Some(newest) = &self.newest else {
             return;
         };
         let accesses = denials
             .iter()
-            .filter_map(|denial| self.access(newest, denial));
+            .filter_map(|denial| self.access(newest.named, denial));
         let trials = BTreeSet::from_iter(accesses).into_iter();
-        let trials = trials.filter_map(|access| trial(newest, access));
-        // A rule for an address must not make one with a name seem to work.
-        let (by_name, others): (Vec<Trial>, _) = trials.partition(|((_, name), _)| name.is_some());
-        for trials in [by_name, others] {
-            bisect::failures(&trials, |trials| self.test(newest, trials));
+        let trials = trials.filter_map(|access| Trial::of(access, newest, self.context).ok());
+        let trials = Vec::from_iter(trials.filter(Trial::has_rules));
+        // A rule for an address must not make one with a name seem to work, nor `protocols` one with `sctp`.
+        for alike in trials.chunk_by(Trial::is_of_same_kind) {
+            bisect::failures(alike, |trials| self.test(newest.named, trials));
         }
     }
 
-    /// The rules for an access, if [`Self::test_rules`] has found them to work.
-    pub(super) fn tested(&self, question: Question, name: Option<&str>) -> Option<Vec<String>> {
-        self.tested
-            .get(&(question, name.map(str::to_owned)))
-            .cloned()
+    /// The XML of the tested rules with which the newest policy allows an access.
+    pub(super) fn rules_for(
+        &self,
+        newest: &Indexed<'_>,
+        access: Access,
+    ) -> Result<Vec<String>, ProposalError> {
+        if let Some(rules) = self.tested.borrow().get(&access) {
+            return Ok(rules.clone());
+        }
+        self.test(
+            newest.named,
+            &[Trial::of(access.clone(), newest, self.context)?],
+        )?;
+        Ok(self.tested.borrow()[&access].clone())
     }
 
+    /// The access for which the explanation of a denial will probably propose rules.
     fn access(&self, newest: &NamedPolicy, denial: &Denial) -> Option<Access> {
-        if !is_for_the_rules(denial) || denial.is_association() {
+        if !is_for_the_rules(denial) {
             return None;
         }
         let then = self.versions.get(&denial.policy_version);
-        let question = asked(denial, then.map(|then| &then.named.policy))?.question;
+        let then = then.map(|then| &then.named.policy);
+        if let Some(question) = protocol::question(denial, then.unwrap_or(&newest.policy)) {
+            return Some(Access::Protocol(question, denial.node_snid));
+        }
+        let question = asked(denial, then)?.question;
+        if denial.is_association() {
+            return Some(Access::Association(question));
+        }
         let question = lasting(newest.policy.in_its_terms(&question), denial.pid).ok()?;
-        let name = denial
-            .host()
-            .filter(|_| newest.policy.model().uses_short_form());
-        Some((question, name.map(str::to_owned)))
+        Some(match denial.host() {
+            Some(name) if newest.policy.uses_short_form() => {
+                Access::Host(question, name.to_owned())
+            }
+            _ => Access::Plain(question),
+        })
     }
 
-    fn test(&mut self, newest: &NamedPolicy, trials: &[Trial]) -> Result<(), ProposalError> {
-        let mut grants: BTreeMap<&Grant, Vec<Question>> = BTreeMap::new();
-        for (grant, about) in trials.iter().flat_map(|(_, rules)| rules) {
-            grants.entry(grant).or_default().extend(about);
-        }
-        let additions = Vec::from_iter(grants.iter().map(|(grant, about)| Addition {
-            grant: (*grant).clone(),
-            comment: None,
-            about: about.clone(),
-        }));
-        let accesses = || trials.iter().map(|(access, _)| access);
-        let unnamed = accesses().filter(|(_, name)| name.is_none());
-        let questions = Vec::from_iter(unnamed.map(|(question, _)| *question));
-        let proposal = (newest.policy).try_out(&newest.source, &additions, &questions)?;
-        for (question, name) in accesses().filter(|(_, name)| name.is_some()) {
-            let within = Within::of_hosts(name.as_deref());
-            let answer = (proposal.policy).answer_within(question, &When::default(), &within);
-            if !answer.goes_ahead() {
-                return Err(ProposalError::Refused);
-            }
-        }
-        let xml = BTreeMap::from_iter(grants.into_keys().zip(proposal.rules));
-        for (access, rules) in trials {
-            let mut texts = Vec::from_iter(rules.iter().map(|(grant, _)| xml[grant].clone()));
-            texts.dedup();
-            self.tested.insert(access.clone(), texts);
-        }
+    fn test(&self, newest: &NamedPolicy, trials: &[Trial]) -> Result<(), ProposalError> {
+        let rules = Trial::run(trials, newest, self.context)?;
+        self.tested.borrow_mut().extend(rules);
         Ok(())
     }
-}
-
-/// `None` if the access needs no rule, or no rule can allow it.
-fn trial(newest: &NamedPolicy, access: Access) -> Option<Trial> {
-    let missing = newest.policy.missing(&access.0).ok();
-    let missing = missing.filter(|rules| !rules.is_empty())?.into_iter();
-    let rules = match &access.1 {
-        Some(name) => vec![(newest.policy.grant_by_name(&access.0, name)?, None)],
-        None => missing.map(|(grant, about)| (grant, Some(about))).collect(),
-    };
-    Some((access, rules))
 }
 
 #[cfg(test)]
@@ -216,6 +196,23 @@ mod tests {
         }
     }
 
+    /// GRE packets and SCTP associations to six addresses, of which one is denied.
+    fn other_protocols() -> Vec<Denial> {
+        let both = |address| {
+            let packet = Denial {
+                protocol: "gre".into(),
+                permission: "send".into(),
+                ..connection(address, 0, "")
+            };
+            let association = Denial {
+                protocol: "sctp".into(),
+                ..connection(address, 3868, "")
+            };
+            [packet, association]
+        };
+        (0..6).flat_map(both).collect()
+    }
+
     #[test]
     fn batch_explains_as_each_denial_alone_does() {
         let file = |path: &str| Denial {
@@ -228,6 +225,7 @@ mod tests {
         let mut denials = Vec::from_iter((0..6).map(|address| connection(address, 443, "")));
         denials.extend((0..6).map(|address| connection(address, 443, "api.example.com")));
         denials.extend(["/srv/nonexistent/a/b", "/etc/shadow"].map(file));
+        denials.extend(other_protocols());
         let context = context();
         // Together, the rules for this scan exceed the limit of ports.
         let scan = Vec::from_iter((0..8).map(|n| connection(200, 1000 + 2 * n, "")));
@@ -260,9 +258,11 @@ mod tests {
         let denials = Vec::from_iter(hosts.map(|(address, host)| connection(address, 443, host)));
         let context = context();
         let scan = FileScan::new(Path::new("/"));
-        let mut batch = Batch::new(&context, Machine::new(&scan));
+        let batch = Batch::new(&context, Machine::new(&scan));
         batch.test_rules(&denials);
         // One address is allowed, and one is denied.
-        assert_eq!(batch.tested.len(), 2 * 98);
+        assert_eq!(batch.tested.borrow().len(), 2 * 98);
+        batch.test_rules(&other_protocols());
+        assert_eq!(batch.tested.borrow().len(), 2 * 98 + 2 * 5);
     }
 }

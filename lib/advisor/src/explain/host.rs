@@ -2,38 +2,29 @@
 //! The part of an explanation that depends on the name of a host outside.
 
 use dsi_engine::{Reason, ScId, host::HostId};
-use dsp_schema::analysis::{Addition, Question, When, Within};
+use dsp_schema::analysis::{Question, When};
 
-use super::{batch::Batch, report::ProposedRules};
+use super::{
+    batch::{Batch, Indexed},
+    report::ProposedRules,
+    trial::Access,
+};
 use crate::{event::denial::Denial, policy::NamedPolicy};
 
 /// The rule with `names` that allows a denied access, if there is one. It is tested against the policy.
 pub(super) fn propose(
-    newest: &NamedPolicy,
+    newest: &Indexed<'_>,
     batch: &Batch<'_>,
     question: &Question,
     name: &str,
 ) -> Option<ProposedRules> {
-    let policy = Some(&newest.policy).filter(|it| it.model().uses_short_form())?;
-    let question = policy.in_its_terms(question);
-    let test = || {
-        let addition = Addition {
-            grant: policy.grant_by_name(&question, name)?,
-            comment: None,
-            about: Vec::new(),
-        };
-        let proposal = policy.try_out(&newest.source, &[addition], &[]).ok()?;
-        let within = Within::of_hosts([name]);
-        let answer = proposal
-            .policy
-            .answer_within(&question, &When::default(), &within);
-        answer.goes_ahead().then_some(proposal.rules)
-    };
+    let policy = Some(&newest.named.policy).filter(|policy| policy.uses_short_form())?;
+    let access = Access::Host(policy.in_its_terms(question), name.to_owned());
     Some(ProposedRules {
-        policy: newest.name.clone(),
+        policy: newest.named.name.clone(),
         zone: None,
         element: "",
-        rules: batch.tested(question, Some(name)).or_else(test)?,
+        rules: batch.rules_for(newest, access).ok()?,
         remarks: vec![
             "the rule applies on every node, and covers each address that the name resolves to",
         ],

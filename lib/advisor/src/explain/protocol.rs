@@ -2,13 +2,12 @@
 //! The part of an explanation that depends on the policy's rules for IP protocols.
 
 use dsi_engine::{ScId, protocols::SCTP};
-use dsp_schema::analysis::{
-    Addition, Proposal, ProposalError, ProtocolAnalysis, ProtocolQuestion, When,
-};
+use dsp_schema::analysis::{ProposalError, ProtocolQuestion, When};
 
 use super::{
-    batch::Indexed,
+    batch::{Batch, Indexed},
     report::{Decision, ProposedRules},
+    trial::Access,
 };
 use crate::{
     event::{denial::Denial, protocol::ends, query::Query},
@@ -43,23 +42,12 @@ pub(super) fn evaluate(
 
 /// The rule with which a policy allows a denied access. It is tested against that policy.
 pub(super) fn propose(
-    newest: &NamedPolicy,
+    newest: &Indexed<'_>,
+    batch: &Batch<'_>,
     question: &ProtocolQuestion,
-    when: &When,
+    node: u32,
 ) -> Result<ProposedRules, ProposalError> {
-    let grant = ProtocolAnalysis::new(&newest.policy).missing(question, when)?;
-    let additions = Vec::from_iter(grant.map(|grant| Addition {
-        grant,
-        comment: None,
-        about: Vec::new(),
-    }));
-    let proposal = newest.policy.try_out(&newest.source, &additions, &[])?;
-    if !ProtocolAnalysis::new(&proposal.policy)
-        .answer(question, when)
-        .goes_ahead()
-    {
-        return Err(ProposalError::Refused);
-    }
+    let tested = batch.rules_for(newest, Access::Protocol(*question, node))?;
     let mut remarks = vec![match ends(question).and_then(|(_, far)| far) {
         Some(far) if far.scid == ScId::OUTSIDE => {
             "the rule covers both directions, and multicast groups"
@@ -77,30 +65,31 @@ pub(super) fn propose(
     if question.protocol == SCTP {
         remarks.push("once all nodes are upgraded, prefer a rule with sctp and the server's port");
     }
-    Ok(rules(newest, proposal, remarks))
+    Ok(rules(newest.named, tested, remarks))
 }
 
 /// The same for an SCTP association.
 pub(super) fn propose_association(
-    newest: &NamedPolicy,
+    newest: &Indexed<'_>,
+    batch: &Batch<'_>,
     asked: &Query,
     refusal: &Denial,
 ) -> Result<ProposedRules, ProposalError> {
-    let proposal = (newest.policy).propose_association(&newest.source, &asked.question)?;
+    let tested = batch.rules_for(newest, Access::Association(asked.question))?;
     let mut remarks = Vec::from_iter(asked.taken);
     remarks.push("the rule applies on every node");
     if refusal.lacks_peer_zone() {
         remarks.push("the node does not know the zone at the other end, so write that zone in place of default");
     }
-    Ok(rules(newest, proposal, remarks))
+    Ok(rules(newest.named, tested, remarks))
 }
 
-fn rules(newest: &NamedPolicy, proposal: Proposal, remarks: Vec<&'static str>) -> ProposedRules {
+fn rules(newest: &NamedPolicy, rules: Vec<String>, remarks: Vec<&'static str>) -> ProposedRules {
     ProposedRules {
         policy: newest.name.clone(),
         zone: None,
         element: "",
-        rules: proposal.rules,
+        rules,
         remarks,
         warning: None,
     }

@@ -114,7 +114,7 @@ impl<'p> Learner<'p> {
             policy: &base.policy,
             name: &base.name,
             source: &base.source,
-            is_short: base.policy.model().uses_short_form(),
+            is_short: base.policy.uses_short_form(),
             protocol_analysis: ProtocolAnalysis::new(&base.policy),
             options,
             files: FileLearner::new(&base.policy, rejected.as_ref()),
