@@ -98,7 +98,7 @@ pub(crate) fn propose(
         .next()
         .map_or(round, |next| round.min(next.saturating_sub(1).max(first)));
 
-    let mut taken = existing.map_or_default(Existing::taken_scids);
+    let mut taken = existing.map_or(Vec::new(), |policy| policy.taken_scids().to_vec());
     taken.extend(proposal.zones.iter().map(|it| (it.scid, it.scid)));
     let is_free = |base: &u32| {
         taken

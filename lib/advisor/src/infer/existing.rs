@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! What an existing policy already says about services, names and ports. Nothing that it decides is proposed again.
 
-use std::path::Path;
+use std::{
+    collections::{HashMap, HashSet},
+    path::{Path, PathBuf},
+};
 
 use dsi_engine::{
     NetworkPermission, ProcessPermission, ScId, SnId,
@@ -10,7 +13,7 @@ use dsi_engine::{
 };
 use dsp_schema::{
     analysis::{Answer, Compiled, End, Operation, Question, When, Within},
-    policy::{Body, Class, Selector},
+    policy::{Body, Class, Selector, Zones},
 };
 
 use super::{
@@ -50,6 +53,12 @@ pub struct Existing<'a> {
     policy: &'a Compiled,
     root: &'a Root,
     label_of: fn(&Path) -> Option<ScId>,
+    /// The workloads by their unit or its template. Those without a unit are under the real path of their program.
+    workloads: HashMap<PathBuf, Vec<(&'a Selector, ScId)>>,
+    /// The templates of which a workload names only some instances.
+    split_templates: HashSet<String>,
+    /// The ScIDs that are declared or delegated.
+    taken: Zones,
 }
 
 impl<'a> Existing<'a> {
@@ -59,10 +68,32 @@ impl<'a> Existing<'a> {
         root: &'a Root,
         label_of: fn(&Path) -> Option<ScId>,
     ) -> Self {
+        let mut workloads: HashMap<_, Vec<_>> = HashMap::new();
+        let mut split_templates = HashSet::new();
+        for rule in &policy.model().rules {
+            let Body::Workload { zone, selector, .. } = &rule.body else {
+                continue;
+            };
+            let unit = selector.whose.name.rsplit('/').next().unwrap_or_default();
+            if instance_of(&unit.replace('*', "")).is_some() {
+                split_templates.insert(template(unit));
+            }
+            let key = match (unit, selector.path.as_str()) {
+                ("", "") => None,
+                ("", path) => root.real(Path::new(path)).ok().flatten(),
+                _ => Some(unit.replace("@*", "@").into()),
+            };
+            if let Some(key) = key {
+                workloads.entry(key).or_default().push((&**selector, *zone));
+            }
+        }
         Self {
             policy,
             root,
             label_of,
+            workloads,
+            split_templates,
+            taken: taken_scids(policy),
         }
     }
 
@@ -86,61 +117,51 @@ impl<'a> Existing<'a> {
 
     /// The zone whose workload names the unit or the program of a service, or else the service's slice or user.
     pub(crate) fn selects(&self, service: &Service) -> Option<Known> {
-        let matches = self.rules().filter_map(|rule| match rule {
-            // As in the module, a unit takes precedence over a path, and a name over a pattern.
-            Body::Workload { zone, selector, .. } => Some((
-                (
-                    selector.whose.name.is_empty(),
-                    selector.whose.name.contains('*'),
-                ),
-                self.how(selector, service)?,
-                *zone,
-            )),
-            _ => None,
-        });
+        let template = template(&service.unit);
+        let keys = [
+            Path::new(&service.unit),
+            Path::new(&template),
+            &service.program,
+        ];
+        let named = keys
+            .into_iter()
+            .filter_map(|key| self.workloads.get(key))
+            .flatten();
+        // As in the module, a unit takes precedence over a path, and a name over a pattern.
+        let matches = named
+            .filter(|(selector, _)| self.has_rest_of(selector, service))
+            .map(|(Selector { whose, .. }, zone)| {
+                (whose.name.is_empty(), whose.name.contains('*'), *zone)
+            });
         let by_place = || {
             let who = Instance {
                 cgroup: service.cgroup.as_bytes(),
                 user: service.user.unwrap_or(ANY_USER),
             };
             self.policy.find_on(SnId::NONE, |image| {
-                let zone = image.policy().workload(&who, &[], |_| false)?.zone;
-                Some((Entered::ByWorkload, zone))
+                Some(image.policy().workload(&who, &[], |_| false)?.zone)
             })
         };
-        let best = matches.min().map(|(_, entered, zone)| (entered, zone));
-        let (entered, scid) = best.or_else(by_place)?;
-        Some(Known {
-            entered,
-            ..self.selected(scid)
-        })
+        let best = matches.min().map(|(.., zone)| zone);
+        Some(self.selected(best.or_else(by_place)?))
     }
 
-    fn how(&self, selector: &Selector, service: &Service) -> Option<Entered> {
+    /// Whether a service meets the other conditions of a workload that names its unit or its program.
+    fn has_rest_of(&self, selector: &Selector, service: &Service) -> bool {
         let whose = &selector.whose;
         let (slice, unit) = whose.name.rsplit_once('/').unwrap_or(("", &whose.name));
-        let program = || self.root.real(Path::new(&selector.path)).ok().flatten();
-        let is_named = if unit.is_empty() {
-            !selector.path.is_empty() && program().as_ref() == Some(&service.program)
-        } else {
-            // With a unit, the path may name a program that the unit's first one executes.
-            (unit == service.unit || unit.replace("@*", "@") == template(&service.unit))
-                && service.cgroup.starts_with(slice)
-                && (selector.path.is_empty() || program().is_some())
+        // With a unit, the path may name a program that the unit's first one executes.
+        let has_program = || {
+            selector.path.is_empty()
+                || matches!(self.root.real(Path::new(&selector.path)), Ok(Some(_)))
         };
         let has_user = whose.user == ANY_USER || service.user == Some(whose.user);
-        (is_named && has_user).then_some(Entered::ByWorkload)
+        has_user && (unit.is_empty() || service.cgroup.starts_with(slice) && has_program())
     }
 
     /// Whether a workload names only some instances of a unit's template.
     pub(crate) fn names_instances_of(&self, unit: &str) -> bool {
-        self.rules().any(|rule| {
-            let Body::Workload { selector, .. } = rule else {
-                return false;
-            };
-            let name = selector.whose.name.rsplit('/').next().unwrap_or_default();
-            instance_of(&name.replace('*', "")).is_some() && template(name) == template(unit)
-        })
+        self.split_templates.contains(&template(unit))
     }
 
     /// Whether a service's program has the label of a zone.
@@ -150,25 +171,23 @@ impl<'a> Existing<'a> {
 
     /// The zone that the label of a service's program names, or else the zone with the name of the service or its program.
     pub(crate) fn declares(&self, service: &Service, name: &str) -> Option<Known> {
-        let zones = || {
-            let contexts = self.policy.model().contexts.iter();
-            contexts.filter(|context| context.scid == context.last)
-        };
+        let names = self.policy.names();
         let label = (self.label_of)(&self.root.outer(&service.program));
-        let context = (zones().find(|it| Some(it.scid) == label))
-            .or_else(|| zones().find(|it| it.name == name))
-            .or_else(|| {
-                zones()
-                    .find(|it| service.program.ends_with(&it.name) && self.has_transition(it.scid))
-            })?;
-        let scid = context.scid;
+        let by_program = || {
+            let zone = names.find(service.program.file_name()?.to_str()?)?;
+            self.has_transition(zone).then_some(zone)
+        };
+        let scid = label
+            .and_then(|label| names.find(names.context(label.0)?))
+            .or_else(|| names.find(name))
+            .or_else(by_program)?;
         let entered = if self.has_transition(scid) && self.can_label(&service.program) {
             Entered::ByLabel
         } else {
             Entered::Never
         };
         Some(Known {
-            name: context.name.clone(),
+            name: names.spell_context(scid.0),
             scid,
             entered,
         })
@@ -191,9 +210,8 @@ impl<'a> Existing<'a> {
 
     /// Whether a context or a group has this name.
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        let model = self.policy.model();
-        let (contexts, groups) = (&model.contexts, &model.groups);
-        contexts.iter().any(|it| it.name == name) || groups.iter().any(|it| it.name == name)
+        let names = self.policy.names();
+        names.find(name).is_some() || names.group(name).is_some()
     }
 
     /// Whether a ScID is an account's.
@@ -202,30 +220,17 @@ impl<'a> Existing<'a> {
     }
 
     /// The runs of ScIDs that are declared or delegated, in ascending order.
-    pub(crate) fn taken_scids(&self) -> Vec<(u32, u32)> {
-        let model = self.policy.model();
-        let (contexts, parts) = (&model.contexts, &model.parts);
-        let declared = contexts.iter().map(|it| (it.scid.0, it.last.0));
-        let delegated = parts.iter().flat_map(|it| it.zones.runs()).copied();
-        let mut taken: Vec<(u32, u32)> = declared.chain(delegated).collect();
-        taken.extend(
-            model
-                .accounts()
-                .ranges()
-                .map(|it| (it.first_zone.0, it.last_zone().0)),
-        );
-        taken.sort_unstable();
-        taken
+    pub(crate) fn taken_scids(&self) -> &[(u32, u32)] {
+        self.taken.runs()
     }
 
     /// The first ScID from `scid` on that is neither declared nor delegated.
-    pub(crate) fn free_scid(&self, mut scid: u32) -> u32 {
-        for (first, last) in self.taken_scids() {
-            if (first..=last).contains(&scid) {
-                scid = last.saturating_add(1);
-            }
+    pub(crate) fn free_scid(&self, scid: u32) -> u32 {
+        let runs = self.taken.runs();
+        match runs.get(runs.partition_point(|(_, last)| *last < scid)) {
+            Some((first, last)) if *first <= scid => last.saturating_add(1),
+            _ => scid,
         }
-        scid
     }
 
     /// Whether a rule lists a port of a zone, for any client, or labels the port.
@@ -307,4 +312,14 @@ impl<'a> Existing<'a> {
             .rule
             != 0
     }
+}
+
+/// The ScIDs that a policy declares or delegates.
+fn taken_scids(policy: &Compiled) -> Zones {
+    let parts = policy.model().parts.iter();
+    let delegated = parts.flat_map(|part| part.zones.runs()).copied();
+    policy
+        .names()
+        .declared()
+        .union(&Zones::of(delegated.collect()))
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! From the paths that services and containers use to one `<files>` for each zone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use dsi_engine::{
     Mode, ScId,
@@ -11,7 +11,7 @@ use dsi_engine::{
 };
 use dsp_schema::{
     analysis::{FileAddition, zone_names},
-    policy::{FilePath, ListedPath, Rule},
+    policy::{FilePath, ListedPath, Policy, Rule},
 };
 
 use super::{
@@ -74,7 +74,7 @@ pub struct FileProposal {
 impl FileProposal {
     /// Turns the additions to zones that a document does not declare into notes. Returns the number of remaining rules.
     pub(super) fn keep_zones_of(&mut self, text: &str) -> usize {
-        let declared = zone_names(text);
+        let declared = BTreeSet::from_iter(zone_names(text));
         for other in self
             .additions
             .extract_if(.., |it| !declared.contains(&it.zone))
@@ -87,6 +87,34 @@ impl FileProposal {
             ));
         }
         self.additions.iter().filter(|it| it.has_paths()).count()
+    }
+}
+
+/// The paths of the existing policy.
+#[derive(Default)]
+struct Listed<'p> {
+    by_zone: HashMap<ScId, Vec<&'p ListedPath>>,
+    by_path: HashMap<FilePath, Vec<(&'p Rule, ScId, &'p ListedPath)>>,
+}
+
+impl<'p> Listed<'p> {
+    fn of(policy: Option<&'p Policy>) -> Self {
+        let mut all = Self::default();
+        for entry @ (_, zone, listed) in policy.into_iter().flat_map(Policy::paths) {
+            all.by_zone.entry(zone).or_default().push(listed);
+            all.by_path
+                .entry(listed.path.clone())
+                .or_default()
+                .push(entry);
+        }
+        all
+    }
+
+    /// Those at or above a path, the closest first.
+    fn covering(&self, path: &FilePath) -> impl Iterator<Item = &(&'p Rule, ScId, &'p ListedPath)> {
+        path.ancestors()
+            .filter_map(|above| self.by_path.get(&above))
+            .flatten()
     }
 }
 
@@ -180,7 +208,7 @@ pub(crate) fn propose(
     mode: FileMode,
 ) -> FileProposal {
     let policy = existing.map(|it| it.compiled().model());
-    let listed = &Vec::from_iter(policy.iter().flat_map(|it| it.paths()));
+    let listed = &Listed::of(policy);
     // A policy without the attribute is strict.
     let inherited = policy
         .and_then(|it| it.file_mode.or(mode.is_strict().then_some(mode)))
@@ -202,7 +230,7 @@ pub(crate) fn propose(
             false => inherited.unwrap_or(mode),
         };
         // What the administrator has listed for a zone is not second-guessed, neither for writing nor for reading.
-        let own = || listed.iter().filter(|it| it.1 == scid).map(|it| it.2);
+        let own = || listed.by_zone.get(&scid).into_iter().flatten();
         let is_enforced = policy.is_some_and(|policy| policy.mode == Mode::Enforcing)
             && matches!(own_mode, FileMode::Confined | FileMode::Strict);
         // A path that such a zone lacks may have been deleted on purpose.
@@ -245,9 +273,8 @@ pub(crate) fn propose(
         let is_others = |path| {
             let mut others = needs.iter().filter(|(it, _)| !members.contains(it));
             others.any(|(_, it)| it.overlaps(path))
-                || listed
-                    .iter()
-                    .any(|(.., it)| it.role.grants_write() && overlap(&it.path, path))
+                || (listed.by_zone.values().flatten())
+                    .any(|other| other.role.grants_write() && overlap(&other.path, path))
         };
         for needs in members.iter().filter_map(|member| needs.get(*member)) {
             for (target, link) in &needs.links {
@@ -285,22 +312,18 @@ pub(crate) fn propose(
     }
     // A directory comes before what is in it. It is private to the zone with its name, or else to the first one that
     // asks, and the others may write.
-    let mut private: Vec<(&FilePath, &str)> = Vec::new();
+    let mut private: HashMap<&FilePath, &str> = HashMap::new();
     for (path, mut role, _, name) in wanted {
         if let Some(reason) = obstacle(path, listed) {
             notes.insert(format!("{name}: left out {path}: {reason}"));
             continue;
         }
-        let is_taken = private
-            .iter()
-            .any(|(above, owner)| *owner != name && path.is_within(above));
+        let is_taken = is_anothers(&private, path, name);
         // A new private path would take files from a zone that has a directory above them.
-        let is_listed = listed
-            .iter()
-            .any(|(.., it)| path.is_within(&it.path) && it.path != *path);
+        let is_listed = listed.covering(path).any(|(.., above)| above.path != *path);
         match role {
             FileRole::Private if is_taken || is_listed => role = FileRole::Write,
-            FileRole::Private => private.push((path, name)),
+            FileRole::Private => _ = private.insert(path, name),
             _ => {}
         }
         if let Some(addition) = zones.get_mut(name) {
@@ -309,14 +332,9 @@ pub(crate) fn propose(
     }
     let name_of = |zone: ScId| existing.map(|it| it.compiled().names().spell_context(zone.0));
     for (name, path, role) in read {
-        let mut earlier = listed
-            .iter()
-            .filter(|(.., it)| it.role == FileRole::Private);
-        let is_foreign = private
-            .iter()
-            .any(|(it, owner)| *owner != name && path.is_within(it))
-            || earlier.any(|(_, zone, it)| {
-                path.is_within(&it.path) && name_of(*zone).as_deref() != Some(name)
+        let is_foreign = is_anothers(&private, path, name)
+            || listed.covering(path).any(|(_, zone, above)| {
+                above.role == FileRole::Private && name_of(*zone).as_deref() != Some(name)
             });
         match read_obstacle(path, role).or(is_foreign.then_some("it is private to another zone")) {
             Some(reason) => drop(notes.insert(format!("{name}: left out {path}: {reason}"))),
@@ -335,6 +353,12 @@ pub(crate) fn propose(
     }
 }
 
+/// Whether a path is at or below one that is private to another zone than `name`.
+fn is_anothers(private: &HashMap<&FilePath, &str>, path: &FilePath, name: &str) -> bool {
+    path.ancestors()
+        .any(|above| private.get(&above).is_some_and(|owner| *owner != name))
+}
+
 /// Why a path is not proposed for reading or executing.
 fn read_obstacle(path: &FilePath, role: FileRole) -> Option<&'static str> {
     // Every web server and its back ends read the sites there.
@@ -344,7 +368,7 @@ fn read_obstacle(path: &FilePath, role: FileRole) -> Option<&'static str> {
 }
 
 /// Why a path is not proposed for writing.
-fn obstacle(path: &FilePath, listed: &[(&Rule, ScId, &ListedPath)]) -> Option<String> {
+fn obstacle(path: &FilePath, listed: &Listed<'_>) -> Option<String> {
     // Mail servers create and lock the mailbox of any user.
     if is_shared(path) && path.as_bytes() != b"/var/mail" {
         return Some(
@@ -358,10 +382,9 @@ fn obstacle(path: &FilePath, listed: &[(&Rule, ScId, &ListedPath)]) -> Option<St
     if area(path) == Some(Area::Engine) {
         return Some("it is in a container engine's storage".to_owned());
     }
-    let mut private = listed
-        .iter()
-        .filter(|(.., it)| it.role == FileRole::Private);
-    let (rule, ..) = private.find(|(.., it)| path.is_within(&it.path))?;
+    let (rule, ..) = listed
+        .covering(path)
+        .find(|(.., above)| above.role == FileRole::Private)?;
     Some(format!(
         "the rule on line {} makes it private to another zone; list it under write if they share it",
         rule.line

@@ -4,13 +4,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     os::unix::ffi::OsStrExt as _,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use dsi_engine::image::FileRole::{self, Private, Write};
 use dsp_schema::policy::FilePath;
 
-use super::{error::InferError, packages::Packages, root::Root, units::Service};
+use super::{error::InferError, package::Package, packages::Packages, root::Root, units::Service};
 use crate::{
     paths::directories::{file_name, is_shared, own_directory},
     paths::{
@@ -38,10 +38,25 @@ const PARTS: &str = "base bin common core daemon data filesystem server tools ut
 /// The maximum number of users whose directories a recipe lists. A policy has room for 65,536 paths.
 const MAX_HOMES: usize = 1000;
 
+/// The entry of /etc, /var/lib, /run and the like that a package's file is in.
+fn entry_of(file: &Path) -> Option<FilePath> {
+    let file = file.as_os_str().as_bytes();
+    match file.strip_prefix(b"/etc/") {
+        Some(rest) => {
+            FilePath::new(&file[..5 + rest.split(|byte| *byte == b'/').next()?.len()]).ok()
+        }
+        None if file.starts_with(b"/var/") || file.starts_with(b"/run/") => {
+            own_directory(&FilePath::new(file).ok()?)
+        }
+        None => None,
+    }
+}
+
 /// What the packages and the user database say about directories.
 pub struct Installed<'a> {
     root: &'a Root,
-    packages: &'a Packages,
+    /// The packages of each family.
+    families: BTreeMap<&'a str, Vec<&'a Package>>,
     passwd: String,
     /// The families of packages that have each entry of /etc, /var/lib, /run and the like.
     owners: BTreeMap<FilePath, BTreeSet<&'a str>>,
@@ -51,28 +66,33 @@ impl<'a> Installed<'a> {
     /// Reads what all services need.
     pub(crate) fn read(root: &'a Root, packages: &'a Packages) -> Result<Self, InferError> {
         let mut owners: BTreeMap<FilePath, BTreeSet<&str>> = BTreeMap::new();
+        let mut families: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for package in packages.iter() {
-            let files = package.files.iter().map(|it| it.as_os_str().as_bytes());
-            let entry = |file: &[u8]| match file.strip_prefix(b"/etc/") {
-                Some(rest) => {
-                    FilePath::new(&file[..5 + rest.split(|it| *it == b'/').next()?.len()]).ok()
-                }
-                None if file.starts_with(b"/var/") || file.starts_with(b"/run/") => {
-                    own_directory(&FilePath::new(file).ok()?)
-                }
-                None => None,
-            };
-            for own in files.filter_map(entry) {
-                owners.entry(own).or_default().insert(family(&package.name));
+            let family = family(&package.name);
+            families.entry(family).or_default().push(package);
+            for own in package.files.iter().filter_map(|file| entry_of(file)) {
+                owners.entry(own).or_default().insert(family);
             }
         }
         let passwd = root.read(Path::new("/etc/passwd"))?.unwrap_or_default();
         Ok(Self {
             root,
-            packages,
+            families,
             passwd,
             owners,
         })
+    }
+
+    /// The files of the family of packages that installs a service.
+    fn files_of(&self, service: &Service) -> impl Iterator<Item = &PathBuf> {
+        let packages = service
+            .package
+            .as_deref()
+            .and_then(|name| self.families.get(family(name)));
+        packages
+            .into_iter()
+            .flatten()
+            .flat_map(|package| &package.files)
     }
 
     /// The paths that a service writes. `instances` are those of a template.
@@ -81,12 +101,9 @@ impl<'a> Installed<'a> {
         service: &Service,
         instances: &[&str],
     ) -> Result<Vec<(FilePath, FileRole)>, InferError> {
-        let kin = service.package.as_deref().map(family);
-        let packaged = self
-            .owners
-            .iter()
-            .filter(|(_, of)| kin.is_some_and(|it| of.contains(it)));
-        let mut own: Vec<FilePath> = packaged.map(|(path, _)| path.clone()).collect();
+        let packaged =
+            BTreeSet::from_iter(self.files_of(service).filter_map(|file| entry_of(file)));
+        let mut own = Vec::from_iter(packaged);
         own.extend(self.homes(service));
         own.extend(self.temporary_files(service)?);
         let commands = COMMANDS
@@ -187,12 +204,7 @@ impl<'a> Installed<'a> {
 
     /// The directories and files that systemd-tmpfiles creates for the service's packages, or under its name.
     fn temporary_files(&self, service: &Service) -> Result<Vec<FilePath>, InferError> {
-        let kin = service.package.as_deref().map(family);
-        let packages = self
-            .packages
-            .iter()
-            .filter(|it| Some(family(&it.name)) == kin);
-        let files = packages.flat_map(|it| &it.files);
+        let files = self.files_of(service);
         let files = files.filter(|it| it.parent().is_some_and(|it| it.ends_with("lib/tmpfiles.d")));
         let namesake =
             Path::new("/usr/lib/tmpfiles.d").join(format!("{}.conf", stem(&service.unit)));

@@ -173,6 +173,7 @@ pub(crate) fn propose(
 
     let mut zones: Vec<Zone> = Vec::new();
     let mut names: BTreeSet<String> = groups.keys().map(|(name, ..)| name.clone()).collect();
+    let mut given = BTreeSet::new();
     let mut next = base;
     for ((mut name, ..), (known, services)) in groups {
         let scid = match &known {
@@ -184,8 +185,7 @@ pub(crate) fn propose(
                 }
                 next = scid + 1;
                 let is_taken = |name: &str| {
-                    existing.is_some_and(|policy| policy.has_name(name))
-                        || zones.iter().any(|zone| zone.name == name)
+                    existing.is_some_and(|policy| policy.has_name(name)) || given.contains(name)
                 };
                 if is_taken(&name) {
                     while is_taken(&name) || !names.insert(name.clone()) {
@@ -205,6 +205,7 @@ pub(crate) fn propose(
         // MariaDB listens on loopback only, although its unused socket unit has the same port on every address.
         listeners.ports.extend(now.ports);
         listeners.unix.extend(now.unix);
+        given.insert(name.clone());
         let mut zone = zone(scid, name, &services);
         match known.zip(existing) {
             Some((known, policy)) => extend_known(&mut zone, known, listeners, policy),
