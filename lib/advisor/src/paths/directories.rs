@@ -22,8 +22,11 @@ const SHARED: &str = "/ /dev /dev/mqueue /dev/shm /etc /etc/opt /etc/pki /etc/pk
 /// The last words in the names of files that hold keys or passwords.
 const SECRET_ENDINGS: &str = "env jks key keytab p12 passwd password pem pfx secret token";
 
-fn is_among(path: &FilePath, list: &str) -> bool {
-    list.split(' ').any(|it| it.as_bytes() == path.as_bytes())
+/// Whether a directory is one of [`HOMES`].
+fn has_own_entries(path: &FilePath) -> bool {
+    static ALL: LazyLock<Vec<&[u8]>> =
+        LazyLock::new(|| HOMES.split(' ').map(str::as_bytes).collect());
+    ALL.contains(&path.as_bytes())
 }
 
 /// Whether a directory holds the files of many services, so that no zone should get all of it.
@@ -43,7 +46,7 @@ pub(crate) fn is_shared(path: &FilePath) -> bool {
 pub(crate) fn own_directory(path: &FilePath) -> Option<FilePath> {
     let is_home = |it: FilePath| match it.is_within("/opt") {
         true => components(it.as_bytes()).count() == 2,
-        false => is_among(&it, HOMES),
+        false => has_own_entries(&it),
     };
     let own = path.ancestors().find(|it| it.parent().is_some_and(is_home));
     own.filter(|it| !is_shared(it))
@@ -105,7 +108,7 @@ pub(crate) fn area(path: &FilePath) -> Option<Area> {
 
 /// What to do about a file that a service replaces through a temporary name in a shared directory.
 pub(crate) fn move_advice(directory: &FilePath, zone: &str) -> String {
-    let home = if is_among(directory, HOMES) {
+    let home = if has_own_entries(directory) {
         directory.to_string()
     } else {
         "/var/lib".to_owned()

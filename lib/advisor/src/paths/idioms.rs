@@ -67,6 +67,10 @@ pub(crate) static IDIOMS: LazyLock<Idioms> = LazyLock::new(|| {
 
 /// Whether a name matches a pattern that has at most one `*`.
 fn matches(pattern: &[u8], name: &[u8]) -> bool {
+    // Most patterns fail at the first byte.
+    if pattern.first() != name.first() && pattern.first() != Some(&b'*') {
+        return false;
+    }
     let mut parts = pattern.splitn(2, |it| *it == b'*');
     match parts.next().zip(parts.next()) {
         Some((start, end)) => name.strip_prefix(start).is_some_and(|it| it.ends_with(end)),

@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Lists the directories that a rule could name for a file, so that the rule lasts and keeps code and data apart.
 
-use std::collections::BTreeSet;
+use std::{
+    cell::RefCell,
+    collections::{BTreeSet, HashMap},
+};
 
 use dsp_schema::policy::FilePath;
 
@@ -58,6 +61,8 @@ pub(crate) struct Places<'m> {
     /// The programs that are known to run, and the virtualenvs that some path has shown.
     code: BTreeSet<FilePath>,
     virtualenvs: BTreeSet<FilePath>,
+    /// The results of [`Self::tree`] for directories.
+    trees: RefCell<HashMap<FilePath, Option<FilePath>>>,
 }
 
 /// The paths of a set that are at or below a directory.
@@ -88,6 +93,7 @@ impl<'m> Places<'m> {
             machine,
             code,
             virtualenvs,
+            trees: RefCell::default(),
         }
     }
 
@@ -99,10 +105,18 @@ impl<'m> Places<'m> {
 
     /// The outermost tree of code that a path is in.
     pub(crate) fn tree(&self, path: &FilePath) -> Option<FilePath> {
-        let is_tree = |it: &FilePath| IDIOMS.code.has(file_name(it)) || self.is_virtualenv(it);
-        path.ancestors()
-            .filter(|it| depth(it) >= 2 && !is_shared(it) && is_tree(it))
-            .last()
+        let directory = path.parent().filter(|_| depth(path) >= 2)?;
+        let known = self.trees.borrow().get(&directory).cloned();
+        let above = known.unwrap_or_else(|| {
+            let tree = self.tree(&directory);
+            self.trees.borrow_mut().insert(directory, tree.clone());
+            tree
+        });
+        above.or_else(|| {
+            let is_tree =
+                !is_shared(path) && (IDIOMS.code.has(file_name(path)) || self.is_virtualenv(path));
+            is_tree.then(|| path.clone())
+        })
     }
 
     /// The tree whose code a write changes. People also keep data in a virtualenv's directory.

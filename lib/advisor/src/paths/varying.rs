@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Recognises the names that will be different next time: dates, counters, versions, PIDs and random text.
 
+use std::cell::LazyCell;
+
 /// Why a name will change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Variation {
@@ -13,6 +15,11 @@ pub(crate) enum Variation {
 
 /// How a name varies, if it does. `pid` is that of the process that uses it, or 0.
 pub(crate) fn variation(name: &str, pid: u32) -> Option<Variation> {
+    // The following all need a digit or a capital.
+    if !name.contains(|c: char| c.is_ascii_digit() || c.is_ascii_uppercase()) {
+        return None;
+    }
+    let pid_text = LazyCell::new(|| pid.to_string());
     let words = || name.split(|c: char| !c.is_ascii_alphanumeric());
     let numbers = || name.split(|c: char| !c.is_ascii_digit());
     let is_digits = |word: &str| !word.is_empty() && word.bytes().all(|it| it.is_ascii_digit());
@@ -40,7 +47,7 @@ pub(crate) fn variation(name: &str, pid: u32) -> Option<Variation> {
         || words()
             .skip(1)
             .any(|it| (6..=10).contains(&it.len()) && has_mixed_case(it))
-        || (pid > 1 && numbers().any(|it| it == pid.to_string()))
+        || (pid > 1 && numbers().any(|number| !number.is_empty() && number == *pid_text))
     {
         Some(Variation::Random)
     } else {
