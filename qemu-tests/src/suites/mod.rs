@@ -80,6 +80,7 @@ pub const SLOW: &[&str] = &[
     "addresses/reloaded-module-gets-networks-back-app-ok-other-denied",
     "addresses/renumbering-by-dhcp-app-ok-other-denied",
     "addresses/second-subnet-is-not-learned-denied-accepted-and-encrypted-ok",
+    "administration/address-in-a-long-block-list-denied-taken-off-it-ok",
     "attack/flood-through-a-tunnel-denied-copies-ok",
     "attack/flood-through-nat-denied-copies-ok",
     "attack/ipv6-flood-of-a-members-root-denied",

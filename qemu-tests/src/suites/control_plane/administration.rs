@@ -1,12 +1,13 @@
 //! Tests how administrative errors are handled. An invalid policy is rejected with the location and the cause, and every
 //! node keeps its active policy. A manager that restarts without a server keeps enforcing.
 
+use std::net::Ipv4Addr;
 use std::time::Instant;
 
 use crate::support::deployment::{Control, Families, start_smd, start_ssd};
 use crate::support::enrol::{labelling_needs_sys_admin, load, status};
 use crate::support::policies::until;
-use crate::support::traffic::{ALLOWED_MS, blocked};
+use crate::support::traffic::{ALLOWED_MS, blocked, words};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_POLICIES;
@@ -78,6 +79,10 @@ pub const SUITE: Suite = Suite {
         Test {
             name: "canary-that-is-refused-goes-back-and-the-other-node-never-had-the-policy-ok",
             run: canary,
+        },
+        Test {
+            name: "address-in-a-long-block-list-denied-taken-off-it-ok",
+            run: block_list,
         },
     ],
 };
@@ -712,5 +717,33 @@ fn canary(cluster: &mut Cluster) -> TestResult {
         .ok()?
         .says("denials")?;
     door.stop()?;
+    Ok(())
+}
+
+/// Denies 20,000 networks to 500 zones, and then changes one of them.
+fn block_list(cluster: &mut Cluster) -> TestResult {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    let base =
+        String::from_utf8_lossy(&colby.read(&format!("{GUEST_POLICIES}/{POLICY}"))?).into_owned();
+    let others =
+        (0..20_000).map(|n| format!("{}/24\n", Ipv4Addr::from_bits(0x0A80_0000 + 512 * n)));
+    let others = String::from_iter(others);
+    let send = |address: &str| {
+        let command = format!("dsi-sock-probe socket,s,2,2,0 send,s,question,{address}:7110");
+        munster.run(&words(&command))
+    };
+    let addresses = ["10.77.0.102", "10.77.0.103"];
+    for [listed, other] in [addresses, [addresses[1], addresses[0]]] {
+        let rules = format!(
+            "<context ScID='100-598' name='others'/><group name='all'>default others</group></contexts>\n\
+             <addresses name='listed'>\n{listed}\n{others}</addresses><deny from='all' to='listed'/>"
+        );
+        colby.write("/tmp/list.xml", base.replacen("</contexts>", &rules, 1))?;
+        control(cluster)?.apply(cluster, "/tmp/list.xml")?;
+        let mark = munster.kernel_mark();
+        send(listed)?.says("send errno=13")?;
+        munster.wait_kernel_line(mark, "reason=denied-by-rule")?;
+        send(other)?.ok()?.says("send ok")?;
+    }
     Ok(())
 }
