@@ -11,7 +11,7 @@ use crate::analysis::{
     Set, Space, Step, Verdict, When, Within,
 };
 use crate::check::protocols::bare_denies;
-use crate::policy::Peers;
+use crate::policy::{Access, Peers, Rule};
 use dsi_engine::broad::{self, BroadPermission};
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{NodeLimit, OutsideEntry, SystemEntry};
@@ -112,6 +112,8 @@ pub struct ProtocolAnalysis<'p> {
     pub(super) policy: &'p Compiled,
     pub(super) entries: BTreeMap<ScId, Vec<OutsideEntry>>,
     lists: Vec<ProtocolList>,
+    /// The `<deny>` rules without traffic attributes.
+    bare_denies: Vec<(&'p Rule, &'p Access)>,
     /// The zones that a grant of `sctp` names, each with such a rule.
     pub(super) with_sctp: BTreeMap<ScId, u32>,
 }
@@ -138,6 +140,7 @@ impl<'p> ProtocolAnalysis<'p> {
             policy,
             entries,
             lists: ProtocolList::all(policy.policy()).collect(),
+            bare_denies: bare_denies(&policy.model).collect(),
             with_sctp: marks
                 .map(|it| (it.subject, it.rule & !CONDITIONAL))
                 .collect(),
@@ -295,7 +298,7 @@ impl<'p> ProtocolAnalysis<'p> {
             near.zones.as_ref().is_some_and(|it| it.contains(class))
                 && (far.outside || far.networks.iter().any(overlaps))
         };
-        let deny = bare_denies(&self.policy.model).find(|(rule, it)| {
+        let deny = self.bare_denies.iter().find(|(rule, it)| {
             let is_enforced =
                 !rule.condition.staged && when.time.unwrap_or(0) < rule.condition.until;
             let ends = [&it.from_nodes, &it.to_nodes];
