@@ -186,7 +186,7 @@ def table(results: dict[str, dict[int, Cost]], scales: list[int]) -> Iterator[st
     yield f"| command | {' | '.join(heads)} | growth of time | of memory |"
     yield "|---|" + "---:|" * (len(heads) + 2)
     for name, costs in results.items():
-        seconds = [figure(costs[s].seconds, 2, MAX_SECONDS if s == 1 else float("inf")) if s in costs else "failed" for s in scales]
+        seconds = [figure(costs[s].seconds, 2, MAX_SECONDS if s == 1 else float("inf")) if s in costs else "" for s in scales]
         mib = [f"{costs[s].mib:.0f}" if s in costs else "" for s in scales]
         ratios = [figure(ratio, 1, MAX_GROWTH) if ratio else "" for ratio in asdict(growth(costs)).values()]
         yield f"| `{name}` | {' | '.join(seconds + mib + ratios)} |"
@@ -221,7 +221,7 @@ def main() -> int:
             (size.directory / "empty").mkdir()
             has_server = False
             for name, row in rows.items():
-                if name in failures:
+                if name in failures or scale > row.max_scale:
                     continue
                 if row.server and not has_server:
                     stack.enter_context(cluster.running(size))

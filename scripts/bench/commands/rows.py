@@ -29,6 +29,8 @@ class Row:
     changes: bool = False
     # For `ui`: what to ask it, or "browser" to measure Chromium while it loads the page.
     queries: tuple[object, ...] = ()
+    # The largest scale at which the input is within the product's limits.
+    max_scale: int = 100
 
 
 def zones(size: Size) -> int:
@@ -104,8 +106,12 @@ ROWS = [
     Row("explain --policy @mixed.xml - <@out.jsonl", "<allow ", lambda size: size.events - 1),
     Row("explain --policy @mixed.xml - <@files.jsonl", "<files ", events),
     Row("policy infer --root root --all --existing @services.xml", '<zone name="app', zones),
-    Row("policy import @kubernetes.yaml", "<zone ", lambda size: size.entries),
-    Row("policy drift --policy imported.xml @kubernetes.yaml", "differ", before=("policy import @kubernetes.yaml >imported.xml",)),
+    # The zones of 50,000 Deployments do not fit into an image.
+    Row("policy import @kubernetes.yaml", "<zone ", lambda size: size.entries, max_scale=10),
+    Row(
+        "policy drift --policy imported.xml @kubernetes.yaml", "differ",
+        before=("policy import @kubernetes.yaml >imported.xml",), max_scale=10,
+    ),
     Row("label ls --policy @mixed.xml empty", ""),
     reading("boot policy @long-form.xml --out boot", "boot"),
     reading("status", "node-1"),
