@@ -314,6 +314,31 @@ fn a_socket_unit_gives_its_ports_to_the_service_that_it_starts() {
 }
 
 #[test]
+fn a_service_whose_socket_unit_is_started_but_not_enabled_gets_a_zone() {
+    let system = System::new();
+    let sockets = [("local", "/run/local"), ("port", "37"), ("stopped", "38")];
+    for (name, listen) in sockets {
+        system.service(name, "");
+        let path = format!("lib/systemd/system/{name}.socket");
+        let unit = format!("[Socket]\nListenStream={listen}\n");
+        system.package(&format!("{name}-socket"), "", &[(&path, &unit)]);
+    }
+    system.process(1, "init.scope", &[11, 12]);
+    system.write("run/local", "");
+    let socket = "0000000000000000: 00000002 00000000 00010000 0001 01 11 /run/local";
+    system.write("proc/net/unix", &format!("Num\n{socket}\n"));
+    system.sockets("tcp", &[(ANY, 37, "0A", 12)]);
+    let root = system.directory.path().to_str().unwrap();
+    let json = dsictl(&["policy", "infer", "--root", root, "--json"])
+        .ends(0)
+        .json();
+    for name in ["local", "port"] {
+        assert_eq!(zone(&json, name)["units"][0], format!("{name}.service"));
+    }
+    assert!(left(&json, "stopped.service").contains("neither running nor enabled"));
+}
+
+#[test]
 fn local_sockets_are_allowed_by_the_name_that_was_bound() {
     let system = System::new();
     system.service("proxy", "");

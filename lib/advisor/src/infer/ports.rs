@@ -155,6 +155,26 @@ pub(crate) fn listening(root: &Root) -> BTreeMap<String, Listeners> {
     units
 }
 
+/// What systemd listens on for the active socket units.
+pub(crate) fn of_systemd(root: &Root) -> Listeners {
+    let mut listeners = Listeners::default();
+    if is_foreign(root) {
+        return listeners;
+    }
+    let (proc, process) = (Path::new("/proc"), Path::new("/proc/1"));
+    let (sockets, unix) = (sockets(root, proc), unix_sockets(root, proc));
+    for inode in socket_inodes(root, process) {
+        listeners.ports.extend(sockets.get(&inode).copied());
+        let path = unix
+            .get(&inode)
+            .and_then(|name| stable_name(root, process, name));
+        if let Some(path) = path {
+            listeners.add_unix(&path);
+        }
+    }
+    listeners
+}
+
 /// The inodes of a process's sockets.
 pub(crate) fn socket_inodes(root: &Root, process: &Path) -> Vec<u64> {
     let descriptors = process.join("fd");

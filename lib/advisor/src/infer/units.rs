@@ -311,7 +311,7 @@ pub(crate) fn leave_idle(root: &Root, services: &mut [Service]) -> Result<(), In
             .into_iter()
             .map(|(unit, _)| unit),
     );
-    // systemd has such a link for each active unit.
+    // systemd has such a link for each active unit that has started a process, which few socket units do.
     let active = root.names(Path::new("/run/systemd/units"))?;
     used.extend(
         active
@@ -327,9 +327,14 @@ pub(crate) fn leave_idle(root: &Root, services: &mut [Service]) -> Result<(), In
             .to_owned()
     };
     let used = BTreeSet::from_iter(used.iter().map(|it| name(it)));
+    let open = super::ports::of_systemd(root);
     for service in services.iter_mut().filter(|it| it.stays.is_none()) {
         let mut units = service.socket_units.iter().chain([&service.unit]);
-        service.stays = (!units.any(|it| used.contains(&name(it)))).then(|| IDLE.to_owned());
+        let own = &service.listeners;
+        let is_used = units.any(|it| used.contains(&name(it)))
+            || !own.unix.is_disjoint(&open.unix)
+            || own.ports.keys().any(|port| open.ports.contains_key(port));
+        service.stays = (!is_used).then(|| IDLE.to_owned());
     }
     Ok(())
 }
